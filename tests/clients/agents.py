@@ -158,11 +158,11 @@ class User:
         """Return the JSON of `doctor` with this PATH. It checks the server's port; another test uses the default."""
         return await self.claudebench("doctor", "--json", PATH=path, CLAUDEBENCH_PORT=str(self._server.port))
 
-    async def work(self, agent: str, *steps: Step, options: str = "", **variables: str) -> ScriptedApi:
+    async def work(self, agent: str, *steps: Step, subcommand: str = "worker", **variables: str) -> ScriptedApi:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
         with ScriptedApi(steps) as api:
             command = self._command(agent, api, f"{AGENTS[agent].once} {{text}}")
-            words = ("worker", *options.split(), "--until-empty", "--timeout", "2m", "--", *command)
+            words = (subcommand, "--until-empty", "--timeout", "2m", "--", *command)
             await self.claudebench(*words, **self._variables(agent, api), **variables)
             return api
 

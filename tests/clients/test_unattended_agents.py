@@ -33,7 +33,7 @@ async def test_an_agent_works_off_a_backlog(agent: str, user: User, server: Serv
         login = shell(agent, "touch login.py")
         footer = shell(agent, "touch footer.py")
         steps = (note, login, "The login works", footer, "There is a footer")
-        api = await user.work(agent, *steps, options="--worktree", PWD=str(user.repository))
+        api = await user.work(agent, *steps, subcommand="work", PWD=str(user.repository))
 
         tasks = [await client.call("task.get", id=each) for each in ("t-1", "t-2")]
     assert [each["status"] for each in tasks] == ["completed", "completed"]

@@ -1,4 +1,4 @@
-"""The worker's own calls of git."""
+"""Runs git for the worker, without hooks and independently of the caller's git variables."""
 
 from __future__ import annotations
 
@@ -23,12 +23,14 @@ SETTINGS = (
     "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "submodule.recurse=false",
     "-c", "core.useReplaceRefs=false",
 )  # fmt: skip
-"""With these, git runs no hook, enters no submodule, and takes each commit for what it is."""
+"""With these, git runs no hook, enters no submodule, and ignores `git replace`."""
 OWN_IDENTITY = {
-    f"GIT_{role}_{part}": value
-    for role in ("AUTHOR", "COMMITTER")
-    for part, value in (("NAME", "ClaudeBench"), ("EMAIL", "claudebench@localhost"))
+    "GIT_AUTHOR_NAME": "ClaudeBench",
+    "GIT_AUTHOR_EMAIL": "claudebench@localhost",
+    "GIT_COMMITTER_NAME": "ClaudeBench",
+    "GIT_COMMITTER_EMAIL": "claudebench@localhost",
 }
+ERROR_CHARACTERS_MAX = 500
 
 
 class GitError(Exception):
@@ -58,7 +60,7 @@ class Git:
         codes: Collection[int] = (0,),
         bytes_max: int = 0,
     ) -> str:
-        """Return the output without its last line break. `env` adds variables. `bytes_max` cuts the output.
+        """Run git, and return its output without the last line break. `env` adds variables; `bytes_max` truncates.
 
         Raises:
             GitError: the exit code is not in `codes`. With `bytes_max`, a failure only ends the output.
@@ -66,12 +68,14 @@ class Git:
         command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
         if bytes_max:
             command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
+        # A relative entry of PATH could find a program that an agent has put into its worktree.
+        search_path = ":".join(filter(os.path.isabs, os.get_exec_path()))
         process = await asyncio.create_subprocess_exec(
             *command,
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
-            env={**environment(), "PATH": ":".join(filter(os.path.isabs, os.get_exec_path())), **(env or {})},
+            env={**environment(), "PATH": search_path, **(env or {})},
             pass_fds=self.locks,
             start_new_session=True,
         )
@@ -79,11 +83,10 @@ class Git:
             output, errors = await process.communicate(stdin)
         except asyncio.CancelledError:
             with suppress(OSError):  # it has ended
-                os.killpg(process.pid, signal.SIGTERM)  # with ssh or gpg; git then removes its lock files
+                os.killpg(process.pid, signal.SIGTERM)  # also ends ssh and gpg, and lets git remove its lock files
             raise
         if process.returncode not in codes:
-            lines = [each.strip() for each in errors.decode(errors="replace").splitlines() if each[:5] != "hint:"]
-            raise GitError(f"git {arguments[0]} failed: {' '.join(filter(None, lines))[-500:] or 'it printed nothing'}")
+            raise GitError(f"git {arguments[0]} failed: {_summarise_errors(errors)}")
         return os.fsdecode(output).removesuffix("\n")
 
     async def resolve(self, name: str) -> str:
@@ -92,20 +95,27 @@ class Git:
 
     async def is_ahead(self, commit: str, *others: str) -> bool:
         """Return whether the history of `commit` has a commit that none of the `others` has."""
-        return bool(await self.run("rev-list", "-1", commit, *(f"^{each}" for each in others), "--"))
+        return bool(await self.run("rev-list", "-1", commit, *(f"^{other}" for other in others), "--"))
 
     async def commit(self, tree: str, message: str, *parents: str) -> str:
         """Return a new commit for internal use, which is not signed. No branch changes."""
-        options = [f"-p{each}" for each in parents]
+        options = [f"-p{parent}" for parent in parents]
         return await self.run("commit-tree", "--no-gpg-sign", *options, "-m", message, tree, env=OWN_IDENTITY)
 
     async def merge(self, base: str, ours: str, theirs: str) -> MergedTree:
-        """Combine the changes from the commit `base` to two other commits. No worktree and no branch changes."""
-        # `merge-tree --merge-base` needs git 2.40
-        sides = await asyncio.gather(*(self.commit(f"{each}^{{tree}}", "side", base) for each in (ours, theirs)))
+        """Merge the commits `ours` and `theirs` with `base` as the merge base. No worktree or branch changes."""
+        # `merge-tree --merge-base` needs git 2.40. So copy both sides into temporary commits whose parent is `base`.
+        sides = await asyncio.gather(*(self.commit(f"{side}^{{tree}}", "side", base) for side in (ours, theirs)))
         options = ("--write-tree", "--name-only", "--no-messages", "-z")
         tree, *conflicts = (await self.run("merge-tree", *options, *sides, codes=(0, 1))).split("\0")
-        return MergedTree(tree, [each for each in conflicts if each])
+        return MergedTree(tree, [path for path in conflicts if path])
+
+
+def _summarise_errors(stderr: bytes) -> str:
+    """Return the end of git's error output as one line, without its hints."""
+    lines = [line.strip() for line in stderr.decode(errors="replace").splitlines() if not line.startswith("hint:")]
+    message = " ".join(line for line in lines if line)
+    return message[-ERROR_CHARACTERS_MAX:] or "it printed nothing"
 
 
 def environment() -> dict[str, str]:

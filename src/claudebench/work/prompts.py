@@ -10,7 +10,7 @@ from claudebench.work.model import LANDED
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.work.model import CheckResult
+    from claudebench.work.model import CheckResult, Feedback
     from claudebench.work.worktrees.worktrees import Worktree
 
 COMMENTS_MAX = 20
@@ -28,11 +28,11 @@ WITHOUT_CHECK = "When you end, your change is put on top of the other work. No c
 
 
 def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_resumed: bool = False) -> str:
-    """Return all that an agent must know. A conversation that is resumed has the rules already."""
+    """Return the prompt for one run of an agent. The rules are left out if it resumes a conversation."""
     feedback = task.get("feedback", {})
-    former = task["metadata"].get("change")
-    dependencies = [_as_item(f"{each['id']} {each['text']}\n{each['summary']}") for each in task["dependencies"]]
-    comments = [_as_item(f"{each['by']}: {each['text']}") for each in task.get("comments", [])[-COMMENTS_MAX:]]
+    dependencies = [_as_item(f"{other['id']} {other['text']}\n{other['summary']}") for other in task["dependencies"]]
+    latest_comments = task.get("comments", [])[-COMMENTS_MAX:]
+    comments = [_as_item(f"{comment['by']}: {comment['text']}") for comment in latest_comments]
     sections = [f"Your task is {task['id']}: {task['text']}", task.get("description", "")]
     if parent := task.get("parent"):
         sections.append(
@@ -42,9 +42,9 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
         sections.append("\n".join(["Comments on the task, with the answers to questions, oldest first:", *comments]))
-    if isinstance(former, dict) and re.fullmatch(r"[0-9a-f]+", str(former.get("commit"))):  # any holder can write it
-        sections.append(f"An earlier change for this task was rejected and reverted: git show {former['commit']}")
-    if worktree.memory.get("agent"):
+    if commit := _rejected_commit(task):
+        sections.append(f"An earlier change for this task was rejected and reverted: git show {commit}")
+    if worktree.state.agent:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
     if not is_resumed:
         sections.append(RULES.format(check=WITH_CHECK.format(check) if check else WITHOUT_CHECK))
@@ -52,15 +52,22 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
     return "\n\n".join(filter(None, sections))
 
 
+def _rejected_commit(task: Mapping[str, Any]) -> str:
+    """Return the commit with which a task landed before it was rejected, or ''."""
+    change = task["metadata"].get("change")
+    commit = str(change.get("commit")) if isinstance(change, dict) else ""
+    return commit if re.fullmatch(r"[0-9a-f]+", commit) else ""  # any holder of the task can write its metadata
+
+
 def _as_item(text: str) -> str:
-    """Indent the further lines of an agent's text, so that none passes for another item or a section."""
+    """Format a text as a list item. Later lines are indented, so that none can pose as another item or a section."""
     return "- " + "\n  ".join(text.rstrip().splitlines())
 
 
-def describe_conflict(files: list[str], *, is_left: bool = False) -> dict[str, Any]:
-    """Return the `feedback` about files that other work has changed in the same places, or that still have markers."""
+def describe_conflict(files: list[str], *, has_markers_left: bool = False) -> Feedback:
+    """Return the feedback about files with new conflicts, or with conflict markers that the agent has left."""
     files = files[:NAMES_MAX]
-    cause = "Conflict markers are still in it" if is_left else f"It conflicts with newer work on {LANDED}"
+    cause = "Conflict markers are still in it" if has_markers_left else f"It conflicts with newer work on {LANDED}"
     text = (
         f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "
         f"each conflict first. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"
@@ -70,8 +77,8 @@ def describe_conflict(files: list[str], *, is_left: bool = False) -> dict[str, A
     return {"kind": "conflict", "text": text, "files": files, "output": ""}
 
 
-def describe_failure(check: CheckResult) -> dict[str, Any]:
-    """Return the `feedback` about a check that has failed."""
+def describe_failure(check: CheckResult) -> Feedback:
+    """Return the feedback about a failed check."""
     text = (
         f"Your change has not landed yet. `{check.command}` fails with it, and passes without it. This directory now "
         "has the newest work of the others, too. The check ran in a clean checkout, without your ignored files. "

@@ -23,7 +23,7 @@ from tests.support.sample_changes import (
 )
 
 from claudebench.machine import project
-from claudebench.work.merge_queue.branch import LandingBranch
+from claudebench.work.merge_queue.branch import MergeQueue
 from claudebench.work.model import DIFF_BYTES_MAX, LANDED, Snapshot
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -41,7 +41,7 @@ CHECK = "if [ -e needs-a ] && [ ! -e a ]; then echo a is missing; exit 1; fi; ec
 class Morning:
     """A repository in which work has landed, and its owner."""
 
-    def __init__(self, top: Path, branch: LandingBranch, client: RawClient, variables: dict[str, str]) -> None:
+    def __init__(self, top: Path, branch: MergeQueue, client: RawClient, variables: dict[str, str]) -> None:
         """Keep the environment variables of the owner's commands."""
         self.top = top
         self.branch = branch
@@ -87,7 +87,7 @@ async def morning(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     variables["XDG_CONFIG_HOME"] = os.environ["XDG_CONFIG_HOME"]
     async with shared.client(workspace=workspace) as client:
         await client.call("system.register", instanceId=WORKER, roles=[], deadAfterMs=3_600_000)
-        yield Morning(top, LandingBranch(Worktrees(await open_checkout(top), chosen)), client, variables)
+        yield Morning(top, MergeQueue(Worktrees(await open_checkout(top), chosen)), client, variables)
 
 
 async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:

@@ -68,7 +68,7 @@ async def test_each_budget_stops_the_program_and_keeps_its_work(tmp_path: Path) 
 
         try:
             await exhaust(await start_agent(backlog, "t-1"))
-            await read_until("to go on, type: claudebench budget raise t-1")
+            await read_until("to continue, type: claudebench budget raise t-1")
             await eventually(question)
             review = await run_command(backlog.shop, "review", *backlog.address, environment=backlog.variables)
             assert "1 over budget · 2 k tokens, about $0.20" in review.out

@@ -13,7 +13,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository
 
-from claudebench.cli.commands.worker import WorkerOptions, _run, work
+from claudebench.cli.commands.worker import WorkerDisplay, work
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
@@ -22,6 +22,7 @@ from claudebench.testing.server import isolated_environment
 from claudebench.work.model import LANDED
 from claudebench.work.programs.program import Program
 from claudebench.work.review import read_item
+from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -258,11 +259,11 @@ async def test_work_without_a_hook_does_not_land(
     agent = Program(["touch", "new"])
     agent.has_hooks = True
     worktrees = Worktrees(await open_checkout(backlog.shop), Project(target="main"))
-    options = WorkerOptions(concurrency=1, until_empty=True, json=False, worktree=True)
+    plan = WorkerPlan(programs=[agent], worktrees=worktrees, until_empty=True)
     await backlog.add("")
     await backlog.add("")
 
-    assert await _run(AsyncClient(shared.url, workspace=backlog.address[-1]), [agent], [], worktrees, options) == 1
+    assert not await run_worker(AsyncClient(shared.url, workspace=backlog.address[-1]), plan, WorkerDisplay(json=False))
 
     shown = capsys.readouterr().out
     assert "touch has worked on t-1, but none of its hooks" in shown
@@ -328,7 +329,7 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
         os.close(terminal)
     await backlog.add("touch new")
 
-    words = ("worker", "--worktree", "--until-empty", *backlog.address, *backlog.program)
+    words = ("work", "--until-empty", *backlog.address, *backlog.program)
     later = await run_command(backlog.shop, *words, environment=backlog.variables)
 
     assert (later.code, backlog.landed) == (0, ["t-1"])

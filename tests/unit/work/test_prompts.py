@@ -5,15 +5,16 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from claudebench.work.model import RoundState
 from claudebench.work.prompts import SUMMARY, describe_conflict, write_prompt
 
 TASK = {"id": "t-2", "text": "Add a docstring", "metadata": {}, "dependencies": []}
-WORKTREE: Any = SimpleNamespace(memory={}, base="0" * 40)
+WORKTREE: Any = SimpleNamespace(state=RoundState(), base="0" * 40)
 
 
 def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
     """A new conversation gets them in any round. Both are asked last for a summary of the whole change."""
-    task = {**TASK, "feedback": describe_conflict(["a.py"], is_left=True)}
+    task = {**TASK, "feedback": describe_conflict(["a.py"], has_markers_left=True)}
     new, resumed = (write_prompt(task, WORKTREE, "make test", is_resumed=each) for each in (False, True))
 
     assert ("`make test`" in new, "`make test`" in resumed) == (True, False)

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import secrets
 import signal
-import socket
 from contextlib import suppress
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -23,7 +21,8 @@ from claudebench.cli.client import start_own_server
 from claudebench.cli.parsing.options import example, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
-from claudebench.errors import ClaudeBenchError, Conflict, SettingsError, Stale
+from claudebench.errors import ClaudeBenchError, SettingsError
+from claudebench.work.leased_lock import LeasedLock
 from claudebench.work.programs.arguments import require_program
 from claudebench.work.programs.process import run_attached
 
@@ -31,9 +30,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 LEASE_MAX_S = 86_400
-WAIT_MAX_S = 30.0  # of one call
-RENEW_MIN_S = 1.0
-RELEASE_WITHIN_S = 5.0
 
 
 @click.command(
@@ -58,7 +54,8 @@ def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **ser
     server cannot be reached for too long, the program is stopped before another one can start. It finds the
     fencing token of the lock in CLAUDEBENCH_LOCK_TERM.
     """
-    command = command[command[0] == "--" :]
+    if command[0] == "--":
+        command = command[1:]
     if not command or command[0].startswith("-"):
         raise SettingsError(
             "write the options before the name of the lock, and the program after it: "
@@ -73,10 +70,10 @@ def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **ser
 
 
 async def _run(command: Sequence[str], name: str, wait_s: float, lease_s: float, connection: dict[str, Any]) -> int:
-    """Return the exit code of the program, or 128 + N if signal N ended it or this process."""
+    """Run a program under the lock. Return its exit code, or 128 + N if signal N ended it or this process."""
     async with AsyncClient(**connection) as client:
         lock = LeasedLock(client, name, lease_s)
-        await lock.acquire(wait_s)
+        await lock.acquire(wait_s, on_wait=output.print_note)
         code = await _run_program(command, lock)
         with suppress(ClaudeBenchError):  # the lock is free at the end of its lease
             await lock.release()
@@ -84,11 +81,12 @@ async def _run(command: Sequence[str], name: str, wait_s: float, lease_s: float,
 
 
 async def _run_program(command: Sequence[str], lock: LeasedLock) -> int:
-    received: list[int] = []
+    """Run a program while renewing the lock. If the lock is lost, stop the program and raise Stale."""
+    received_signals: list[int] = []
     program = asyncio.create_task(run_attached(command, env={**os.environ, "CLAUDEBENCH_LOCK_TERM": str(lock.term)}))
 
     def stop(number: int) -> None:
-        received.append(number)
+        received_signals.append(number)
         program.cancel()
 
     loop = asyncio.get_running_loop()
@@ -100,63 +98,9 @@ async def _run_program(command: Sequence[str], lock: LeasedLock) -> int:
     await asyncio.wait((program, renewals), return_when=asyncio.FIRST_COMPLETED)
     if program.done():
         renewals.cancel()
-        return 128 + received[0] if received else program.result()
-    program.cancel()
+        return 128 + received_signals[0] if received_signals else program.result()
+    program.cancel()  # the first cancellation sends SIGTERM
     await asyncio.wait((program,), timeout=max(0.0, lock.until_s - monotonic()))
-    program.cancel()  # kills it
+    program.cancel()  # the second one sends SIGKILL
     await asyncio.wait((program,))
-    return await renewals
-
-
-class LeasedLock:
-    """A lock that this process holds under `term`, at least until `until_s` by its clock."""
-
-    def __init__(self, client: AsyncClient, name: str, lease_s: float) -> None:
-        self.name = name
-        self.term = 0
-        self.until_s = 0.0
-        self._client = client
-        self._lease_ms = int(lease_s * 1000)
-        self._holder = f"{socket.gethostname()[:64]}-{os.getpid()}-{secrets.token_hex(3)}"
-
-    async def acquire(self, wait_s: float, *, is_quiet: bool = False) -> None:
-        """Wait for the lock for up to `wait_s` seconds, then raise Conflict."""
-        end_s = monotonic() + wait_s
-        has_reported = is_quiet
-        while not (state := await self._renew())["held"]:
-            holder = state.get("holder", "another program")  # a lock that was just released belongs to the next in line
-            left_s = end_s - monotonic()
-            if left_s <= 0:
-                raise Conflict(f"{holder} has the lock {self.name}; try again later, or set a longer --wait")
-            if not has_reported:
-                output.print_note(f"waiting for the lock {self.name}, which {holder} has")
-                has_reported = True
-            await self._call("acquire", leaseMs=self._lease_ms, timeoutMs=int(min(left_s, WAIT_MAX_S) * 1000))
-        self.term = state["term"]
-
-    async def keep(self) -> NoReturn:
-        """Renew the lease until that fails, then raise Stale."""
-        while True:
-            await asyncio.sleep(self._lease_ms / 3000)
-            left_s = self.until_s - self._lease_ms / 3000 - monotonic()
-            try:
-                await self._renew(term=self.term, timeout_s=max(left_s, RENEW_MIN_S))
-            except Stale as error:
-                self.until_s = 0.0
-                raise Stale(f"the lock {self.name} was lost, and the program was stopped: {error.message}") from None
-            except ClaudeBenchError as error:
-                raise Stale(
-                    f"the lock {self.name} could not be renewed, and the program was stopped: {error.message}"
-                ) from None
-
-    async def release(self) -> None:
-        await self._call("release", term=self.term, timeout_s=RELEASE_WITHIN_S)
-
-    async def _renew(self, **options: Any) -> dict[str, Any]:
-        sent_s = monotonic()
-        state: dict[str, Any] = await self._call("acquire", leaseMs=self._lease_ms, **options)
-        self.until_s = sent_s + self._lease_ms / 1000
-        return state
-
-    async def _call(self, action: str, **options: Any) -> Any:
-        return await self._client.call(f"lock.{action}", name=self.name, instanceId=self._holder, **options)
+    return await renewals  # raises the error that ended the renewals

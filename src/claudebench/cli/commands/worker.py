@@ -1,56 +1,37 @@
-"""`claudebench work` and `claudebench worker`: run a program for each task, in a worktree or not.
+"""`claudebench work` and `claudebench worker`: their options and their output. `work/run.py` runs the worker.
 
-Each event of a task is a line. On a terminal, the lines below them show the running tasks with their latest output.
+Each event of a task is printed as a line. On a terminal, a table below shows the running tasks and their latest output.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import secrets
 import sys
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from functools import partial
-from math import inf
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
-import msgspec
 
 from claudebench.agents.unattended import find_programs, require_guard, wrap_command
-from claudebench.amounts import Amount, describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace
 from claudebench.cli.client import connect
-from claudebench.cli.commands.lock_run import LeasedLock
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
-from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.errors import SettingsError
 from claudebench.guard.secrets.redaction import mask_text
 from claudebench.machine import project
-from claudebench.work.git import GitError
-from claudebench.work.merge_queue.branch import LandingBranch
-from claudebench.work.merge_queue.refs import LandingPaused
-from claudebench.work.model import LANDED
-from claudebench.work.programs.budgets import WorkerBudgets
-from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Unguarded
-from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
-from claudebench.work.programs.scaling import follow_queue
-from claudebench.work.review import GROUPS
-from claudebench.work.runner import LandingRunner
+from claudebench.work.run import WorkerPlan, choose_project, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
-from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
-from claudebench.worker.outcome import log, show_log
-from claudebench.worker.stop_signals import stopped_by_signals
-from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+    from collections.abc import Sequence
     from contextlib import AbstractContextManager
 
     from claudebench.work.programs.program import Program
@@ -60,25 +41,29 @@ if TYPE_CHECKING:
 REFRESHES_PER_S = 4
 TEXT_WIDTH = 40
 EVENT_CHARACTERS_MAX = 300
-LOCK_LEASE_S = 6.0
 
-STOP_WITHIN_S = 30.0
-CANCELLED = {
-    "lost": ("cancelled", "the task was cancelled or has another worker"),
-    "timeout": ("failed", "the time limit of the task was exceeded"),
-    "stopped": ("released", "the worker stops"),
-    None: ("released", "the worker stops"),
-}
-"""Outcome and reason for each `cancel_reason`."""
+
+class RunningTaskRow(NamedTuple):
+    """A row in the table of running tasks."""
+
+    began_s: float
+    latest_line: str = ""
 
 
 class WorkerDisplay:
-    """The output of a worker. `failures` counts the programs that failed or did not start."""
+    """The `WorkerReporter` of the command line. It prints text or JSON lines, with secrets masked."""
 
     def __init__(self, *, json: bool) -> None:
         self._json = json
-        self._running: dict[Job, tuple[float, str]] = {}
+        self._running: dict[Job, RunningTaskRow] = {}
         self.failures = 0
+
+    def progress(self, description: str) -> AbstractContextManager[object]:
+        return output.progress(description)
+
+    def waiting(self, url: str) -> None:
+        if sys.stdout.isatty() and not self._json:
+            output.print_note(f"waits for tasks at {url}; Ctrl-C ends it")
 
     def show(self) -> AbstractContextManager[object]:
         """Show the running tasks if stdout is a terminal."""
@@ -91,32 +76,36 @@ class WorkerDisplay:
         return Live(console=console, refresh_per_second=REFRESHES_PER_S, transient=True, get_renderable=self._render)
 
     def start(self, job: Job) -> None:
-        self._running[job] = (monotonic(), "")
+        self._running[job] = RunningTaskRow(monotonic())
         self.report(job, "started", job.text)
 
     def set_line(self, job: Job, line: str) -> None:
         """Show a line of output, unless the program has ended."""
         if job in self._running:
-            self._running[job] = (self._running[job][0], line)
+            self._running[job] = self._running[job]._replace(latest_line=line)
 
     def end(self, job: Job, outcome: str, reason: str = "") -> None:
-        """Report the end of an attempt. Without an outcome, it has been reported."""
-        began_s, line = self._running.pop(job)
-        self.failures += outcome in {"failed", "not started"}
+        """Report the end of an attempt. `outcome` is empty if it has been reported already."""
+        row = self._running.pop(job)
+        if outcome in {"failed", "not started"}:
+            self.failures += 1
         if outcome:
-            self.report(job, outcome, reason or line, seconds=round(monotonic() - began_s, 1))
+            self.report(job, outcome, reason or row.latest_line, seconds=round(monotonic() - row.began_s, 1))
 
-    def report(self, job: Job, event: str, text: str, **more: Any) -> None:
-        start = (text := mask_text(text))[:EVENT_CHARACTERS_MAX].replace("\n", " ")
-        line = output.format_cell(f"{job.id:<5} {event:<15} {start}")
-        self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **more})
+    def report(self, job: Job, event: str, text: str, **fields: Any) -> None:
+        """Report an event of a task. `fields` appear only in JSON output."""
+        text = mask_text(text)
+        excerpt = text[:EVENT_CHARACTERS_MAX].replace("\n", " ")
+        line = output.format_cell(f"{job.id:<5} {event:<15} {excerpt}")
+        self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **fields})
 
-    def announce(self, event: str, text: str, **more: Any) -> None:
+    def announce(self, event: str, text: str, **fields: Any) -> None:
         """Report an event that belongs to no task, such as a pause."""
-        self._print(output.escape_controls(shown := mask_text(text)), {"event": event, "text": shown, **more})
+        text = mask_text(text)
+        self._print(output.escape_controls(text), {"event": event, "text": text, **fields})
 
     def _print(self, line: str, fields: dict[str, Any]) -> None:
-        with suppress(OSError):  # the tasks go on if the reader of a pipe has ended, or the disk of a log is full
+        with suppress(OSError):  # tasks continue if stdout is a closed pipe, or a file on a full disk
             if self._json:
                 output.print_json(fields)
             else:
@@ -139,7 +128,6 @@ class WorkerOptions(NamedTuple):
     concurrency: int | None
     until_empty: bool
     json: bool
-    worktree: bool
     min_: int | None = None
     max_: int | None = None
     roles: str = ""
@@ -188,15 +176,23 @@ def work(
     token_file: Path | None,
     **options: Any,
 ) -> int:
-    """Let agents do the tasks, and collect their checked changes on one branch.
+    """Let agents do the tasks, and land their changes through a merge queue.
 
-    Each task gets a Git worktree. Its change lands on claudebench/landed as one commit, if the check passes on top of
-    all other work. If not, it goes back to the agent. Your own checkout changes only with `claudebench review merge`.
+    Each task gets a Git worktree. The merge queue runs the check on the task's change, on top of all landed work. If it
+    passes, the change lands on claudebench/landed as one commit. If not, it goes back to the agent. Your own checkout
+    changes only with `claudebench review merge`.
     """
     if command and names:
         raise SettingsError("use either --agent, or a program after --")
     programs = [wrap_command(command)] if command else find_programs(names)
-    return _start(programs, WorkerOptions(**options, worktree=True), url, workspace, token_file)
+    worker_options = WorkerOptions(**options)
+    checkout = asyncio.run(open_checkout(Path.cwd()))
+    client = _connect(url, workspace, token_file)
+    programs, agent_names = _keep_guarded(programs, client.url)
+    prefix = _worktree_prefix(client.workspace, agent_names)
+    worktrees = Worktrees(checkout, _project_settings(checkout, worker_options), prefix)
+    plan = _create_plan(worker_options, programs, agent_names, worktrees)
+    return _start(client, plan, json=worker_options.json)
 
 
 @click.command(
@@ -228,7 +224,6 @@ def work(
 @click.option(
     "--timeout", metavar="TIME", help="Time limit of a program, such as 30m or 2h. Exceeding it fails the attempt."
 )
-@click.option("--worktree", is_flag=True, help="Run each task in a Git worktree and land its change, as `work` does.")
 @click.option(
     "--until-empty", is_flag=True, help="Exit when no task is left for this worker; with 1 if a program failed."
 )
@@ -241,212 +236,119 @@ def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file
     No shell is involved. The program can read the task from stdin as JSON. Exit code 0 completes the task with the end
     of the output as its result, 75 returns it to the queue for a while, and any other one is a failed attempt.
     """
-    return _start([wrap_command(command)], WorkerOptions(**options), url, workspace, token_file)
+    program = wrap_command(command)
+    worker_options = WorkerOptions(**options)
+    client = _connect(url, workspace, token_file)
+    programs, agent_names = _keep_guarded([program], client.url)
+    plan = _create_plan(worker_options, programs, agent_names, worktrees=None)
+    return _start(client, plan, json=worker_options.json)
 
 
-def _start(
-    programs: Sequence[Program], options: WorkerOptions, url: str, workspace: str | None, token_file: Path | None
-) -> int:
-    checkout = asyncio.run(open_checkout(Path.cwd())) if options.worktree else None
-    workspace = connect(url, workspace, token_file, may_create=True).options()["workspace"]
-    client = AsyncClient(url, workspace=workspace, token_file=token_file)
-    programs, agents = _keep_guarded(programs, client.url)
-    worktrees = None
-    if checkout:  # the ids of another workspace need a prefix
-        prefix = "" if client.workspace == current_workspace() else f"{client.workspace or 'default'}-"
-        if prefix and agents:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
-            hint = f"to change it, type: claudebench init --workspace {client.workspace}"
-            raise SettingsError(f"agents report to the workspace of their repository; {hint}")
-        worktrees = Worktrees(checkout, _choose_project(checkout, options), prefix)
+def _connect(url: str, workspace: str | None, token_file: Path | None) -> AsyncClient:
+    """Return an asynchronous client, after finding the server and the workspace as all other commands do."""
+    full_name = connect(url, workspace, token_file, may_create=True).options()["workspace"]
+    return AsyncClient(url, workspace=full_name, token_file=token_file)
+
+
+def _start(client: AsyncClient, plan: WorkerPlan, *, json: bool) -> int:
+    """Run the worker, and return the command's exit code."""
     try:
-        return asyncio.run(_run(client, programs, agents, worktrees, options))
-    except asyncio.CancelledError:  # by the second signal
+        has_succeeded = asyncio.run(run_worker(client, plan, WorkerDisplay(json=json)))
+    except asyncio.CancelledError:  # by a second stop signal
         return 1
+    if plan.worktrees and not json:
+        output.print_note("to see what has landed and what needs you, type: claudebench review")
+    return 0 if has_succeeded else 1
 
 
 def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program], list[str]]:
-    """Return the programs that may run, and the names of the agents among them."""
-    kept = []
-    agents = []
+    """Drop the agents that the guard would not check. Return the other programs, and the names of their agents."""
+    usable = []
+    agent_names = []
     problems = []
     for program in programs:
         try:
-            if require_guard(program, Path.cwd(), url):
-                agents.append(program.name)
-            kept.append(program)
+            is_agent = require_guard(program, Path.cwd(), url)
         except Unguarded as error:
             problems.append(str(error))
-    if not kept:
+            continue
+        usable.append(program)
+        if is_agent:
+            agent_names.append(program.name)
+    if not usable:
         raise SettingsError("\n".join(problems))
     for problem in problems:
         output.print_note(problem)
-    return kept, agents
+    return usable, agent_names
 
 
-def _choose_project(checkout: Checkout, options: WorkerOptions) -> project.Project:
-    """Return the remembered choices, changed by the options. At the first run, propose them from the files."""
-    given = {name: value for name in ("setup", "check", "remote") if (value := getattr(options, name)) is not None}
-    chosen = remembered = project.load(checkout.main)
-    if not chosen:
-        if not checkout.branch or checkout.branch.startswith("claudebench/"):
-            raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
-        chosen = project.Project(target=checkout.branch)
-        if "check" not in given:
-            given |= _propose(checkout, given.get("setup"), may_ask=not options.json)
-    chosen = msgspec.structs.replace(chosen, **given)
-    if chosen != remembered:
-        project.remember(checkout.main, chosen)
+def _worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
+    """Return the prefix that separates another workspace's worktrees from the repository's own, since ids repeat."""
+    if workspace == current_workspace():
+        return ""
+    if agent_names:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
+        hint = f"to change it, type: claudebench init --workspace {workspace}"
+        raise SettingsError(f"agents report to the workspace of their repository; {hint}")
+    return f"{workspace or 'default'}-"
+
+
+def _project_settings(checkout: Checkout, options: WorkerOptions) -> project.Project:
+    """Return the repository's settings with the options applied, and warn about uncommitted changes."""
+    values = {"setup": options.setup, "check": options.check, "remote": options.remote}
+    overrides = {name: value for name, value in values.items() if value is not None}
+    settings = choose_project(checkout, overrides, partial(_propose_commands, checkout, options))
     if checkout.changes:
         output.print_note(f"agents begin at the last commit, without uncommitted changes ({checkout.changes} here)")
-    return chosen
+    return settings
 
 
-def _propose(checkout: Checkout, setup: str | None, *, may_ask: bool) -> dict[str, str]:
-    found = project.propose(checkout.top)
-    setup = found.setup if setup is None else setup
-    check = found.check
-    text = f"set-up: {setup or 'none'} · check: {check} · found in {found.source}." if check else "No tests were found."
-    if not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
+def _propose_commands(checkout: Checkout, options: WorkerOptions) -> tuple[str, str]:
+    """Return the setup and the check that the repository's files suggest. On a terminal, the user can enter others."""
+    proposal = project.propose(checkout.top)
+    setup = proposal.setup if options.setup is None else options.setup
+    check = proposal.check
+    text = "No tests were found."
+    if check:
+        text = f"setup: {setup or 'none'} · check: {check} · found in {proposal.source}."
+    is_interactive = not options.json and sys.stdin.isatty() and sys.stderr.isatty()
+    if not is_interactive:
         output.print_note(text)
-    elif not (check and click.confirm(f"{text} Use them for {checkout.main.name}?", default=True, err=True)):
-        ask = partial(click.prompt, default="", show_default=False, err=True)
-        check = ask("Command that each change must pass, such as `make test` (Enter for none)")
-        setup = ask("Command that prepares a new checkout, such as `npm ci` (Enter for none)")
-    return {"setup": setup, "check": check}
+        return setup, check
+    if check and click.confirm(f"{text} Use them for {checkout.main.name}?", default=True, err=True):
+        return setup, check
+    ask = partial(click.prompt, default="", show_default=False, err=True)
+    check = ask("Command that each change must pass, such as `make test` (Enter for none)")
+    setup = ask("Command that prepares a new checkout, such as `npm ci` (Enter for none)")
+    return setup, check
 
 
-async def _run(
-    client: AsyncClient,
-    programs: Sequence[Program],
-    agents: Sequence[str],
-    worktrees: Worktrees | None,
-    options: WorkerOptions,
-) -> int:
-    least, most = _number_of_programs(options.concurrency, options.min_, options.max_)
-    amount = None if options.budget is None else Amount.parse(options.budget)
-    display = WorkerDisplay(json=options.json)
-    async with client:
-        pool = ProgramPool(programs, client, display.announce)
-        again = f"claudebench work --budget {options.budget}" if options.until_empty else "claudebench resume"
-        budgets = WorkerBudgets(client, pool, amount, again) if worktrees or agents else None
-        runner = ProgramRunner(
-            pool=pool,
-            client=client,
-            variables={"CLAUDEBENCH_URL": client.url, "CLAUDEBENCH_WORKSPACE": client.workspace},
-            timeout_s=_time_limit_s(options.timeout),
-            on_line=display.set_line,
-            budgets=budgets,
-        )
-        last_failure = await _find_last_failure(client)  # this also reports a server that is not there
-        run = await _prepare_landing(runner, worktrees, agents, display) if worktrees else runner.run
-        loop = TaskLoop(
-            client,
-            f"{options.name}-{secrets.token_hex(4)}",
-            partial(_execute, run, display),
-            concurrency=most,
-            roles=list(filter(None, options.roles.split(","))),
-            types=list(filter(None, options.types.split(","))),
-            from_members=list(filter(None, options.from_.split(","))),
-        )
-        loop.is_patient = options.worktree
-        if sys.stdout.isatty() and not options.json and not options.until_empty:
-            output.print_note(f"waits for tasks at {client.workspace_url}; Ctrl-C ends it")
-        with display.show(), stopped_by_signals(loop, STOP_WITHIN_S):
-            show_log()
-            log.setLevel(logging.WARNING)  # the display reports the tasks
-            async with follow_queue(loop, client, least, most), pool.control(loop):
-                await loop.run(until_empty=options.until_empty)
-        if budgets and (text := describe_usage(usage := await budgets.count())):
-            display.announce("usage", f"this run: {text}", usage=usage)
-        if not worktrees:
-            return int(options.until_empty and bool(display.failures or pool.reasons))
-        if not options.json:
-            output.print_note("to see what has landed and what needs you, type: claudebench review")
-        if not options.until_empty:
-            return 0
-        return int(bool(await loop.count_unfinished()) or await _find_last_failure(client) not in ([], last_failure))
-
-
-async def _find_last_failure(client: AsyncClient) -> list[tuple[str, int]]:
-    page = await client.call("task.list", status="failed", orderBy="updatedAt", limit=1)
-    return [(each["id"], each["epoch"]) for each in page["tasks"]]
-
-
-async def _prepare_landing(
-    programs: ProgramRunner, worktrees: Worktrees, agents: Sequence[str], display: WorkerDisplay
-) -> Callable[[Job], Awaitable[dict[str, Any]]]:
-    """Run the check once before any agent starts. Return the function that does a task."""
-    chosen = worktrees.project
-    branch = LandingBranch(worktrees, partial(_take_turn, programs.client) if chosen.remote else None)
-    runner = LandingRunner(programs, worktrees, branch, display.report)
-    try:
-        with output.progress(f"running {chosen.check or 'git'}"):
-            check = await branch.verify()
-    except LandingPaused as error:
-        runner.pause(error)
-        return runner.run
-    except GitError as error:
-        raise SettingsError(str(error)) from None
-    name = LANDED if await branch.pending() else chosen.target
-    text = f"the check passes on {name} ({check.seconds:.0f} s)" if chosen.check else "no check: work lands unchecked"
-    if agents:
-        text += f" · {join_names(agents)} {'are' if len(agents) > 1 else 'is'} guarded"
-    display.announce("ready", text)
-    return runner.run
-
-
-@asynccontextmanager
-async def _take_turn(client: AsyncClient) -> AsyncIterator[None]:
-    """Let one machine at a time run the check. Without this lock nothing breaks, since git refuses a late push."""
-    lock = LeasedLock(client, "landing", LOCK_LEASE_S)
-
-    async def keep() -> None:
-        with suppress(ClaudeBenchError):
-            await lock.keep()
-
-    with suppress(ClaudeBenchError):
-        await lock.acquire(inf, is_quiet=True)
-    renewals = asyncio.create_task(keep())
-    try:
-        yield
-    finally:
-        renewals.cancel()
-        with suppress(ClaudeBenchError):
-            await lock.release()
-
-
-async def _execute(run: Callable[[Job], Awaitable[dict[str, Any]]], display: WorkerDisplay, job: Job) -> dict[str, Any]:
-    display.start(job)
-    try:
-        result = await run(job)
-    except (Exception, asyncio.CancelledError) as error:
-        display.end(job, *_describe_end(job, error))
-        raise
-    display.end(job, "" if "commit" in result else "completed", result.get("summary", ""))
-    return result
-
-
-def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:
-    match error:
-        case asyncio.CancelledError():
-            return CANCELLED[job.cancel_reason]
-        case AskPerson():
-            return GROUPS[error.kind][0], error.question
-        case SplitTask():
-            return "split", f"into {len(error.parts)} parts"
-        case ReleaseTask():
-            return "not started" if isinstance(error, ProgramNotStarted) else "released", getattr(error, "reason", "")
-    return "failed", str(error)
-
-
-def _number_of_programs(concurrency: int | None, min_: int | None, max_: int | None) -> tuple[int, int]:
-    """Return the smallest and the largest number of programs at once."""
-    if concurrency and (min_ or max_):
+def _create_plan(
+    options: WorkerOptions, programs: Sequence[Program], agent_names: Sequence[str], worktrees: Worktrees | None
+) -> WorkerPlan:
+    if options.concurrency and (options.min_ or options.max_):
         raise SettingsError("use either --concurrency, or --min and --max")
-    least = concurrency or min_ or 1
-    if max_ and max_ < least:
+    min_concurrency = options.concurrency or options.min_ or 1
+    max_concurrency = options.max_ or min_concurrency
+    if max_concurrency < min_concurrency:
         raise SettingsError("--max must not be smaller than --min")
-    return least, max(least, max_ or 0)
+    return WorkerPlan(
+        programs=programs,
+        agent_names=agent_names,
+        worktrees=worktrees,
+        name=options.name,
+        min_concurrency=min_concurrency,
+        max_concurrency=max_concurrency,
+        roles=_split_names(options.roles),
+        types=_split_names(options.types),
+        from_members=_split_names(options.from_),
+        timeout_s=_time_limit_s(options.timeout),
+        budget=options.budget,
+        until_empty=options.until_empty,
+    )
+
+
+def _split_names(text: str) -> list[str]:
+    return [name for name in text.split(",") if name]
 
 
 def _time_limit_s(timeout: str | None) -> float | None:

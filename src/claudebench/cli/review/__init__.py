@@ -1,1 +1,1 @@
-"""What `claudebench review` does and prints. Its help does not need these imports."""
+"""The terminal output of `claudebench review`. It is imported on first use, so that `--help` stays fast."""

@@ -1,10 +1,10 @@
-"""Prints the tasks under review. Their texts and diffs are hostile, so `print_lines` escapes control characters."""
+"""Prints the tasks under review. Their texts and diffs are untrusted, so `print_lines` escapes control characters."""
 
 from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -12,6 +12,7 @@ import msgspec
 from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
+from claudebench.errors import count_noun
 from claudebench.work.model import LANDED, CodeChange
 from claudebench.work.programs.program import last_line
 from claudebench.work.review import GROUPS, ReviewItem, count_groups, split_diff
@@ -19,86 +20,147 @@ from claudebench.work.review import GROUPS, ReviewItem, count_groups, split_diff
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from claudebench.work.review_actions import ReviewMerge, ReviewOverview, ReviewRejection
 
-Line = tuple[str, str]  # its kind, which selects the colour, and its text
-LINE_MAX = 400
-OUTPUT_LINES = 20
+Line = tuple[str, str]
+"""A kind and a text. The kind selects one of the ANSI `COLOURS`; the kind `same` has no colour."""
+LINE_MAX = 400  # characters
+OUTPUT_LINES = 20  # shown from the end of the check output
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 
 
-def print_json(items: list[ReviewItem], state: dict[str, Any]) -> None:
-    output.print_json({**state, "tasks": msgspec.to_builtins(items)})
+def print_json(result: ReviewOverview | ReviewMerge | ReviewRejection) -> None:
+    output.print_json(msgspec.to_builtins(result))
 
 
-def print_summary(items: list[ReviewItem], state: dict[str, Any], workspace: str) -> None:
-    print_lines([*_summarise(items, state), *_suggest(items, state["reverts"], workspace)])
+def print_summary(overview: ReviewOverview, workspace: str) -> None:
+    print_lines([*_summarise(overview), *_suggest_commands(overview, workspace)])
 
 
 def print_changes(items: list[ReviewItem], reverts: list[str]) -> None:
-    lines = [*_describe_reverts(reverts), *(line for each in items for line in _describe(each))]
+    lines = list(_describe_reverts(reverts))
+    for item in items:
+        lines.extend(_describe_change(item))
     print_lines(lines or [("same", "No change waits for review.")], page=True)
 
 
-def _summarise(items: list[ReviewItem], state: dict[str, Any]) -> Iterator[Line]:
-    titles = count_groups(items)
-    if "landed" in titles:
-        titles["landed"] += ", check passes" if state["check"] == "passed" else ", unchecked"
-    if usage := describe_usage(state.get("usage", {})):
-        titles["usage"] = usage
-    if titles or not state["reverts"]:
-        yield "file", " · ".join(titles.values()) or "Nothing waits for review."
-    yield from _describe_reverts(state["reverts"])
-    yield from (("warning", f"paused: {_indent(each).lstrip()}") for each in state["pauses"])
-    for item in (each for each in items if each.group != "open" or each.worktree):
-        yield "same", _title(item)
-        change = item.change or CodeChange()
-        yield from (("warning", f"       ! {_shorten(each)}") for each in change.warnings)
-        last = last_line(change.check.output) if item.group == "check failed" else ""
-        place = f"{'in progress' if item.is_in_progress else 'work is kept'} in {item.worktree}"
-        texts = item.detail, "" if last in item.detail else last, item.worktree and place
-        yield from (("same", f"       {_shorten(each)}") for each in texts if each)
+def print_merge(merge: ReviewMerge) -> None:
+    additions = [f"the work of {count_noun(merge.commits, 'more task')}"] if merge.commits else []
+    additions += [f"the revert of {task_id}" for task_id in merge.reverts]
+    outcome = f"now has {', and '.join(additions)}" if additions else "has all that has landed"
+    push_hint = f"; to publish it, type: git push {merge.remote} {merge.target}" if merge.remote else ""
+    output.print_text(f"{merge.target} {outcome}{push_hint}")
 
 
-def _describe_reverts(ids: list[str]) -> Iterator[Line]:
-    return (("warning", f"the revert of {_shorten(each)} has landed, and is not yet in your branch") for each in ids)
+def print_rejection(rejection: ReviewRejection) -> None:
+    outcome = "is back in the queue, with your reason" if rejection.retried else "is no longer known to the server"
+    lines = [f"{rejection.id} is reverted, and {outcome}"]
+    if rejection.was_merged:
+        lines.append("to remove it from your branch too, type: claudebench review merge")
+    lines += [f"{task.id} depends on it ({task.status}): {task.text}" for task in rejection.dependents]
+    output.print_rows([line] for line in lines)
 
 
-def _suggest(items: list[ReviewItem], reverts: list[str], workspace: str) -> Iterator[Line]:
-    """Yield the next commands, each with the first task that it fits."""
-    firsts = {each.group.removeprefix("check "): each for each in reversed(items)}
-    commands = [command for each in reversed(firsts.values()) for command in each.commands]
-    if any(each.group == "open" and not each.worktree for each in items):  # they are counted, but have no row
+def _summarise(overview: ReviewOverview) -> Iterator[Line]:
+    """Yield a headline with the size of each group, then the warnings, then the tasks."""
+    headline = count_groups(overview.tasks)
+    if "landed" in headline:
+        headline["landed"] += ", check passes" if overview.check == "passed" else ", unchecked"
+    if usage := describe_usage(overview.usage or {}):
+        headline["usage"] = usage
+    if headline or not overview.reverts:
+        yield "file", " · ".join(headline.values()) or "Nothing waits for review."
+    yield from _describe_reverts(overview.reverts)
+    for reason in overview.pauses:
+        yield "warning", f"paused: {_indent(reason).lstrip()}"
+    for item in overview.tasks:
+        if _has_row(item):
+            yield from _summarise_task(item)
+
+
+def _has_row(item: ReviewItem) -> bool:
+    """Return whether the summary lists a task. An open task without a worktree is only counted."""
+    return item.group != "open" or bool(item.worktree)
+
+
+def _summarise_task(item: ReviewItem) -> Iterator[Line]:
+    yield "same", _title(item)
+    change = item.change or CodeChange()
+    for warning in change.warnings:
+        yield "warning", f"       ! {_shorten(warning)}"
+    details = [item.detail] if item.detail else []
+    check_error = last_line(change.check.output)
+    if item.group == "check failed" and check_error not in item.detail:
+        details.append(check_error)
+    if item.worktree:
+        state = "in progress" if item.is_in_progress else "work is kept"
+        details.append(f"{state} in {item.worktree}")
+    for detail in details:
+        yield "same", f"       {_shorten(detail)}"
+
+
+def _describe_reverts(task_ids: list[str]) -> Iterator[Line]:
+    for task_id in task_ids:
+        yield "warning", f"the revert of {_shorten(task_id)} has landed, and is not yet in your branch"
+
+
+def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line]:
+    """Yield the commands that the user can run next, with the first task of each group as the example."""
+    examples: dict[str, ReviewItem] = {}
+    for item in overview.tasks:
+        group = "failed" if item.group == "check failed" else item.group  # both have the same commands
+        examples.setdefault(group, item)
+    commands = [command for item in examples.values() for command in item.commands]
+    if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
-    commands = ["review --diff", *sorted(commands)] if "landed" in firsts else sorted(commands)
-    if "landed" in firsts or reverts:
+    commands.sort()
+    if "landed" in examples:
+        commands.insert(0, "review --diff")
+    if "landed" in examples or overview.reverts:
         commands.append("review merge")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
     if commands:
-        yield "same", "\nNext:" + "".join(f"\n  claudebench {each}{option}" for each in commands)
+        yield "same", "\nNext:" + "".join(f"\n  claudebench {command}{option}" for command in commands)
 
 
-def _describe(item: ReviewItem) -> Iterator[Line]:
+def _describe_change(item: ReviewItem) -> Iterator[Line]:
+    """Yield the full view of a task: its title, warnings, summary, check output and diff."""
     change = item.change or CodeChange()
     yield "title", f"\n{_title(item)}"
-    yield from (("warning", f"! {output.format_cell(each)}") for each in change.warnings)
-    texts = (item.detail, change.summary, item.worktree and f"Work is kept in {item.worktree}")
-    yield from (("same", f"\n{_indent(each)}") for each in dict.fromkeys(texts) if each)
-    if (check := change.check).state != "unchecked":
-        yield "hunk", f"\nThe check {check.state}: {output.format_cell(check.command)}"
-        yield "header", _indent(check.output)
-    for kind, lines in split_diff(change.diff) if change.diff else (("same", each.path) for each in change.files):
-        yield kind, f"\n{lines}" if kind == "file" else lines
+    for warning in change.warnings:
+        yield "warning", f"! {output.format_cell(warning)}"
+    paragraphs = [item.detail, change.summary]
+    if item.worktree:
+        paragraphs.append(f"Work is kept in {item.worktree}")
+    for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary
+        if paragraph:
+            yield "same", f"\n{_indent(paragraph)}"
+    if change.check.state != "unchecked":
+        yield "hunk", f"\nThe check {change.check.state}: {output.format_cell(change.check.command)}"
+        yield "header", _indent(change.check.output)
+    if change.diff:
+        for kind, text in split_diff(change.diff):
+            yield kind, f"\n{text}" if kind == "file" else text
+    else:
+        for file in change.files:
+            yield "same", file.path
     if change.is_diff_cut:
         yield "warning", "! This is only the start of the diff. Git has all of it, in the repository of the worker."
 
 
 def _title(item: ReviewItem) -> str:
-    is_unchecked = item.change and item.change.check.state == "unchecked" and item.group in {"landed", "session"}
-    label = "merged" if item.commit else ""
+    """Return a task's row: its id, state, text, size and usage."""
+    label = ""
     if item.group:
-        label = GROUPS[item.group][0].removesuffix(f" on {LANDED}")
-    title = f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}"
-    return "  ".join(filter(None, [title.rstrip(), "unchecked" if is_unchecked else "", describe_usage(item.usage)]))
+        label = GROUPS[item.group].singular.removesuffix(f" on {LANDED}")
+    elif item.commit:
+        label = "merged"
+    title = f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}".rstrip()
+    if item.group in {"landed", "session"} and item.change and item.change.check.state == "unchecked":
+        title += "  unchecked"
+    if usage := describe_usage(item.usage):
+        title += f"  {usage}"
+    return title
 
 
 def _shorten(text: str) -> str:
@@ -107,22 +169,26 @@ def _shorten(text: str) -> str:
 
 
 def _indent(text: str) -> str:
-    return "\n".join(f"    {each}" for each in text.strip("\n").split("\n"))  # so that no line can pose as ours
+    """Indent untrusted text, so that none of its lines looks like our own output."""
+    return "\n".join(f"    {line}" for line in text.strip("\n").split("\n"))
 
 
-def indent_end(text: str) -> str:
-    """Return the last lines of the output of a check."""
-    return _indent("\n".join(text.strip().split("\n")[-OUTPUT_LINES:]))
+def print_check_output(text: str) -> None:
+    """Print the last lines of a check's output to stderr."""
+    last_lines = text.strip().split("\n")[-OUTPUT_LINES:]
+    output.print_note(_indent("\n".join(last_lines)))
 
 
 def print_lines(lines: Iterable[Line], *, page: bool = False) -> None:
-    """Print lines, on a terminal in the colours of their kinds."""
+    """Print lines with control characters escaped. A terminal gets colours and, with `page`, a pager."""
     is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    text = "\n".join(
-        f"\x1b[{COLOURS[kind]}m{line}\x1b[0m" if is_coloured and kind in COLOURS and line else line
-        for kind, part in lines
-        for line in map(output.escape_controls, part.split("\n"))
-    ).lstrip("\n")
+    rendered = []
+    for kind, block in lines:
+        colour = COLOURS.get(kind) if is_coloured else None
+        for line in block.split("\n"):
+            escaped = output.escape_controls(line)
+            rendered.append(f"\x1b[{colour}m{escaped}\x1b[0m" if colour and escaped else escaped)
+    text = "\n".join(rendered).lstrip("\n")
     if page and sys.stdout.isatty():
         os.environ.setdefault("LESS", "FRX")  # as in git: colours, and no pager for one screen
         click.echo_via_pager(text, color=is_coloured)

@@ -1,7 +1,8 @@
-"""The branch on which changes land. It moves only forwards, and only to a commit that has passed the check.
+"""The merge queue and its landing branch, which moves only forwards, and only to a commit that has passed the check.
 
-One change lands at a time: build the commit, check it, and move the branch if it has not moved. Git alone records
-what has landed. With a remote, the landing branch and the target are those of the remote.
+One change lands at a time: build the commit, check it, and move the branch with a compare-and-swap. The commit trailers
+are the only record of what has landed. The target is the user's branch, such as `main`; its new commits are merged into
+the landing branch first. With a remote, both branches are the remote's.
 """
 
 from __future__ import annotations
@@ -19,19 +20,20 @@ import msgspec
 from claudebench.errors import NotFound
 from claudebench.work.git import OWN_IDENTITY, Git, GitError
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.history import MARK_LENGTH, LoggedCommit, compare, log, unreverted
-from claudebench.work.merge_queue.refs import NO_PROMPTS, LandingPaused, LandingRefs, Tips, queue_up
+from claudebench.work.merge_queue.history import MARK_LENGTH, Comparison, LoggedCommit, compare, log, unreverted
+from claudebench.work.merge_queue.refs import NO_PROMPTS, LandingRefs, MergeQueuePaused, Tips, queue_up
 from claudebench.work.model import LANDED, SUMMARY_BYTES_MAX, CheckResult, CodeChange, fit
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
     from contextlib import AbstractAsyncContextManager
 
+    from claudebench.work.git import MergedTree
     from claudebench.work.model import Snapshot
     from claudebench.work.worktrees.worktrees import Worktrees
 
 SUBJECT_MAX = 72
-SIGNING_S = 60
+SIGNING_S = 60  # signing that takes longer is probably waiting for a passphrase
 OPTIONS = ("-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false")
 
 
@@ -57,34 +59,37 @@ async def _nothing() -> None:
     pass
 
 
-class LandingBranch:
-    """The landing branch of a repository. A task is a mapping with `id` and `createdAt`, and for `land` with `text`.
+class MergeQueue:
+    """The merge queue of a repository: lands and reverts changes, and merges them into the target.
 
-    `turn` returns a lock that other machines share. It saves checks; no guarantee depends on it.
-    All methods but `describe` and `pending` can raise `LandingPaused`.
+    A task is a mapping with `id` and `createdAt`; `land` also needs its `text`.
+    `shared_lock` returns a lock that other machines share. It avoids wasted checks; no guarantee depends on it.
+    The methods that move a branch or need the remote can raise `MergeQueuePaused`.
     """
 
     def __init__(
-        self, worktrees: Worktrees, turn: Callable[[], AbstractAsyncContextManager[Any]] | None = None
+        self, worktrees: Worktrees, shared_lock: Callable[[], AbstractAsyncContextManager[Any]] | None = None
     ) -> None:
         checkout = worktrees.checkout
         self._project = worktrees.project
         self._worktrees = worktrees
-        self._shared_turn = turn or nullcontext
+        self._shared_lock = shared_lock or nullcontext
         self._git = Git(checkout.top, OPTIONS)
         self._refs = LandingRefs(self._git, checkout.common_dir, self._project)
         self._commands = self._project.setup, self._project.check
-        self._current: Tips | None = None  # known to contain its target
-        self._index: tuple[str, list[LoggedCommit]] = ("", [])
+        self._synced_tips: Tips | None = None  # the last tips at which the landing branch contained the target
+        self._cached_tip = ""
+        self._cached_history: list[LoggedCommit] = []
 
     async def tip(self) -> str:
-        """Return the commit from which new work starts. A target that has moved is taken in and checked first."""
+        """Return the commit from which new work starts. If the target has moved, it is merged and checked first."""
         tips = await self._refs.read()
-        if tips == self._current or (tips.landed and not (await compare(self._git, *tips, self._refs.target)).merged):
-            self._current = tips
+        if await self._contains_target(tips):
+            self._synced_tips = tips
             return tips.landed
         async with self._turn():
-            return (await self._merge_target())[0].landed
+            tips, _ = await self._merge_target()
+            return tips.landed
 
     async def verify(self) -> CheckResult:
         """Run the check on the tip, and make sure that a commit can be signed and the branch is free to move."""
@@ -92,17 +97,21 @@ class LandingBranch:
             tips, check = await self._merge_target()
             await self._refs.require_free()
             await self._refs.require_shared(tips)
-            await self._commit(f"{tips.landed}^{{tree}}", [], "test")
-            return check or await self._require_pass(tips.landed, LANDED)
+            await self._commit(f"{tips.landed}^{{tree}}", [], "test")  # only to find out whether signing works
+            if check is None:
+                check = await self._require_pass(tips.landed, LANDED)
+            return check
 
     async def find(self, task: Mapping[str, Any]) -> str:
         """Return the commit with which a task has landed, or '' if it has not or was reverted."""
-        commit = await self._find(task, (await self._refs.read()).landed)
+        tips = await self._refs.read()
+        commit = await self._find(task, tips.landed)
         return commit.id if commit else ""
 
     async def was_rejected(self, task: Mapping[str, Any], base: str, tip: str) -> bool:
         """Return whether a change of the task was reverted between two commits."""
-        return any(_belongs_to(each, task) for each in await log(self._git, "--grep=^Task-Rejected: ", tip, f"^{base}"))
+        reverts = await log(self._git, "--grep=^Task-Rejected: ", tip, f"^{base}")
+        return any(_belongs_to(revert, task) for revert in reverts)
 
     async def land(
         self,
@@ -115,24 +124,27 @@ class LandingBranch:
     ) -> Landing:
         """Land a change as one commit, unless the task has landed. `confirm` is awaited before the branch moves.
 
-        `on_step` receives a few words for the person about each step, such as `checking`.
+        `on_step` receives a few words for the user about each step, such as `checking`.
         """
         message = f"{_subject(task['text']) or task['id']}\n\n{_sanitize(summary)}".strip()
         message += f"\n\nTask: {task['id']}\nTask-Created: {task['createdAt']}"
         on_step("waits for its turn to land")
         async with self._turn():
-            while True:
+            while True:  # repeats if someone else moves the branch during the check
                 tips, _ = await self._merge_target()
-                if found := await self._find(task, tips.landed):
-                    return Landing("landed", tips.landed, await self.describe(found.id), [])
-                if landing := await self._try_to_land(tips, *snapshot, message, confirm=confirm, on_step=on_step):
+                if existing := await self._find(task, tips.landed):
+                    return Landing("landed", tips.landed, await self.describe(existing.id), [])
+                landing = await self._try_to_land(
+                    tips, snapshot.base, snapshot.commit, message, confirm=confirm, on_step=on_step
+                )
+                if landing:
                     landing.change.summary = fit(summary, SUMMARY_BYTES_MAX)
                     return landing
 
     async def revert(self, task: Mapping[str, Any], reason: str) -> Landing:
         """Land the revert of a task. The state is `unchanged` if it was reverted before.
 
-        The target is not taken in first, so a revert can end a conflict with it.
+        The target is not merged first, so that a revert can resolve a conflict with it.
 
         Raises:
             NotFound: the task has never landed here.
@@ -140,65 +152,84 @@ class LandingBranch:
         async with self._turn():
             while True:
                 tips = await self._refs.read()
-                if not (found := await self._find(task, tips.landed)):
-                    if any(_belongs_to(each, task) for each in self._index[1]):
+                commit = await self._find(task, tips.landed)
+                if not commit:
+                    if any(_belongs_to(earlier, task) for earlier in self._cached_history):
                         return Landing("unchanged", tips.landed, CodeChange(), [])
                     raise NotFound(f"{task['id']} has no commit on {LANDED} in this repository.")
                 message = (
-                    f'Revert "{_subject(found.message)}"\n\n{_sanitize(reason)}\n\nThis reverts commit {found.id}.\n\n'
-                    f"Task-Rejected: {task['id']}\nTask-Created: {task['createdAt']}\nTask-Reverts: {found.marks[0]}"
+                    f'Revert "{_subject(commit.message)}"\n\n{_sanitize(reason)}\n\n'
+                    f"This reverts commit {commit.id}.\n\n"
+                    f"Task-Rejected: {task['id']}\nTask-Created: {task['createdAt']}\nTask-Reverts: {commit.marks[0]}"
                 )
-                if landing := await self._try_to_land(tips, found.id, found.parents[0], message, may_be_empty=True):
+                # The difference from the commit to its parent undoes the change.
+                if landing := await self._try_to_land(tips, commit.id, commit.parents[0], message, may_be_empty=True):
                     return landing
 
     async def describe(self, commit: str, base: str = "") -> CodeChange:
-        """Return the change from `base` to a commit. Without `base`, the commit is taken to be a landed one."""
+        """Return the change from `base` to a commit.
+
+        Without `base`, describe a landed commit: the difference from its parent, and the check and summary that its
+        message records.
+        """
         change = await describe_change(self._git, base or f"{commit}^", commit)
         if base:
             return change
-        (found,) = await log(self._git, "-1", commit)
-        if found.trailers:
-            state, _, command = found.trailers.get("Task-Check", "").partition(" ")
-            change.commit = found.id
+        (landed,) = await log(self._git, "-1", commit)
+        if landed.trailers:
+            state, _, command = landed.trailers.get("Task-Check", "").partition(" ")
+            change.commit = landed.id
             change.check = CheckResult("passed" if state == "passed" else "unchecked", fit(command, SUMMARY_BYTES_MAX))
-            change.summary = fit("\n\n".join(found.message.split("\n\n")[1:-1]), SUMMARY_BYTES_MAX)
+            body = landed.message.split("\n\n")[1:-1]  # the paragraphs between the subject and the trailers
+            change.summary = fit("\n\n".join(body), SUMMARY_BYTES_MAX)
         return change
 
     async def pending(self) -> list[LandedTask]:
         """Return the tasks that have landed and are not in the target, oldest first. This runs no check."""
         tips = await self._refs.read(strict=False)
-        commits = (await compare(self._git, *tips, self._refs.target)).pending if all(tips) else []
+        if not tips.both_exist:
+            return []
+        comparison = await self._compare(tips)
         return [
-            LandedTask(each.trailers["Task"], each.trailers["Task-Created"], each.id, each.message.partition("\n")[0])
-            for each in unreverted(commits)
+            LandedTask(commit.trailers["Task"], commit.trailers["Task-Created"], commit.id, commit.subject)
+            for commit in unreverted(comparison.pending)
         ]
 
     async def pending_reverts(self) -> list[str]:
         """Return the ids of the rejected tasks whose work the target still has."""
         tips = await self._refs.read(strict=False)
-        if not all(tips) or await self._tree(tips.landed) == await self._tree(tips.target):
+        if not tips.both_exist or await self._tree(tips.landed) == await self._tree(tips.target):
             return []
-        commits = (await compare(self._git, *tips, self._refs.target)).pending
-        unmerged = {mark for each in commits for mark in each.marks}
-        reverts = [each.trailers for each in commits if {"Task-Rejected", "Task-Reverts"} <= set(each.trailers)]
-        return [each["Task-Rejected"] for each in reverts if each["Task-Reverts"] not in unmerged]
+        comparison = await self._compare(tips)
+        unmerged_marks = {mark for commit in comparison.pending for mark in commit.marks}
+        return [
+            commit.trailers["Task-Rejected"]
+            for commit in comparison.pending
+            if commit.reverts_task and commit.trailers["Task-Reverts"] not in unmerged_marks
+        ]
 
     async def list_landed(self) -> set[tuple[str, str]]:
-        """Return id and `createdAt` of each task that has landed and was not reverted, also of merged ones."""
-        tips = await self._refs.read(strict=False)  # without a target nothing is pending, but nothing is merged either
-        commits = await log(self._git, "--grep=^Task-Created: ", tips.landed) if all(tips) else []
-        return {(each.trailers["Task"], each.trailers["Task-Created"]) for each in unreverted(commits)}
+        """Return the id and `createdAt` of each task that has landed and was not reverted, including merged tasks."""
+        tips = await self._refs.read(strict=False)
+        if not tips.both_exist:  # without a target nothing is pending, so every listed task would count as merged
+            return set()
+        commits = await log(self._git, "--grep=^Task-Created: ", tips.landed)
+        return {(commit.trailers["Task"], commit.trailers["Task-Created"]) for commit in unreverted(commits)}
 
     async def is_checked(self) -> bool:
-        """Return whether the check is known to pass on the tip. Of another machine, only the trailer is known."""
-        if not (tip := (await self._refs.read(strict=False)).landed):
+        """Return whether the check is known to pass on the tip of the landing branch."""
+        tips = await self._refs.read(strict=False)
+        if not tips.landed:
             return False
-        (commit,) = await log(self._git, "-1", tip)
+        (commit,) = await log(self._git, "-1", tips.landed)
+        if self._has_passed(commit.tree):
+            return True
+        # With a remote, another machine may have run the check. The trailer is the only evidence of that.
         has_trailer = commit.is_original and commit.trailers.get("Task-Check", "").startswith("passed")
-        return self._has_passed(commit.tree) or (has_trailer and bool(self._project.remote))
+        return has_trailer and bool(self._project.remote)
 
     async def merge(self) -> int:
-        """Give the local target the files of the checked tip, and return the number of tasks that this adds.
+        """Merge the checked landing branch into the local target, and return the number of tasks that this adds.
 
         This is a fast-forward, unless that would bring back commits that were squashed, rebased or dropped.
         Then the target gets copies of the pending commits.
@@ -207,36 +238,64 @@ class LandingBranch:
             Conflict: uncommitted work is in the way, or the local target has commits that the remote lacks.
         """
         async with self._turn():
-            (tip, target), _ = await self._merge_target()
-            local = await self._git.resolve(f"refs/heads/{self._project.target}")
-            tree = await self._tree(tip)
-            comparison = await compare(self._git, tip, target, self._refs.target)
-            if local and tree == await self._tree(local):
+            tips, _ = await self._merge_target()
+            local_target = await self._git.resolve(f"refs/heads/{self._project.target}")
+            landed_tree = await self._tree(tips.landed)
+            comparison = await self._compare(tips)
+            if local_target and landed_tree == await self._tree(local_target):
                 return 0
-            if not self._has_passed(tree):
-                await self._require_pass(tip, LANDED)
-            if tree == await self._tree(target):  # the local target only lags behind that of the remote
-                tip = target
-            elif not comparison.is_plain:
-                tip = await self._copy(comparison.pending, target, tree)
-            await self._refs.move_local_target(local, tip)
+            if not self._has_passed(landed_tree):
+                await self._require_pass(tips.landed, LANDED)
+            if landed_tree == await self._tree(tips.target):  # the local target only lags behind the remote one
+                new_target = tips.target
+            elif comparison.can_fast_forward:
+                new_target = tips.landed
+            else:
+                new_target = await self._cherry_pick(comparison.pending, tips.target, landed_tree)
+            await self._refs.move_local_target(local_target, new_target)
             return len(unreverted(comparison.pending))
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
-        async with queue_up(self._refs.folder / "queue"), self._shared_turn():
+        """Wait for exclusive use of the merge queue: first among this machine's processes, then among machines."""
+        async with queue_up(self._refs.folder / "queue"), self._shared_lock():
             yield
 
+    async def _compare(self, tips: Tips) -> Comparison:
+        return await compare(self._git, tips.landed, tips.target, self._refs.target)
+
+    async def _contains_target(self, tips: Tips) -> bool:
+        """Return whether the landing branch exists and is up to date with the target."""
+        if tips == self._synced_tips:
+            return True
+        if not tips.landed:
+            return False
+        comparison = await self._compare(tips)
+        return comparison.merged is None
+
     async def _find(self, task: Mapping[str, Any], tip: str) -> LoggedCommit | None:
-        indexed, commits = self._index  # the whole history is read once
-        if tip != indexed:
-            if not tip or not indexed or await self._git.is_ahead(indexed, tip):
-                indexed, commits = "", []  # the person has deleted or reset the branch
-            revisions = (tip, f"^{indexed}") if indexed else (tip,)
-            commits = commits + await log(self._git, "--reverse", "--grep=^Task-Created: ", *revisions) if tip else []
-            self._index = tip, commits
-        found = unreverted([each for each in commits if _belongs_to(each, task)])
-        return max(found, key=lambda each: each.is_original, default=None)
+        """Return the task's unreverted commit in the history of `tip`. The original is preferred to a copy."""
+        history = await self._read_history(tip)
+        candidates = unreverted([commit for commit in history if _belongs_to(commit, task)])
+        return max(candidates, key=lambda commit: commit.is_original, default=None)
+
+    async def _read_history(self, tip: str) -> list[LoggedCommit]:
+        """Return the commits up to `tip` that land or revert a task, oldest first. Only new ones are read from git."""
+        # Read both before the first await, because a concurrent call can replace them.
+        cached_tip = self._cached_tip
+        cached_history = self._cached_history
+        if tip == cached_tip:
+            return cached_history
+        options = ("--reverse", "--grep=^Task-Created: ")
+        if not tip:
+            history = []
+        elif not cached_tip or await self._git.is_ahead(cached_tip, tip):  # the first call, or the branch was reset
+            history = await log(self._git, *options, tip)
+        else:
+            history = cached_history + await log(self._git, *options, tip, f"^{cached_tip}")
+        self._cached_tip = tip
+        self._cached_history = history
+        return history
 
     async def _try_to_land(
         self,
@@ -249,57 +308,79 @@ class LandingBranch:
         on_step: Callable[[str], None] = lambda _: None,
         may_be_empty: bool = False,
     ) -> Landing | None:
-        """Land the difference between two commits. Return None if the branch has moved meanwhile."""
+        """Apply the difference from `old` to `new` to the landing branch, check the result, and move the branch.
+
+        Return None if someone else has moved the branch in the meantime.
+        """
         tip = tips.landed
-        tree, conflicts = (await self._tree(new), []) if old == tip else await self._git.merge(old, tip, new)
-        if conflicts:
-            return Landing("conflict", tip, await describe_change(self._git, old, new), conflicts)
+        if old == tip:
+            tree = await self._tree(new)
+        else:
+            tree, conflicts = await self._git.merge(old, tip, new)
+            if conflicts:
+                return Landing("conflict", tip, await describe_change(self._git, old, new), conflicts)
         change = await describe_change(self._git, tip, tree)
         if not change.file_count and not may_be_empty:
             return Landing("unchanged", tip, change, [])
         commit = await self._commit(tree, [tip], f"{message}\n{self._trailers(tip)}")
+
         on_step("checking")
         change.check = await self._check(commit, tree)
         if change.check.state == "failed":
+            # Blame the change only if the check passes without it. Otherwise the merge queue pauses.
             on_step("checking without the change")
             await self._require_pass(tip, LANDED)
             return Landing("check failed", tip, change, [])
+
         await confirm()
         if not await self._refs.swap(tip, commit):
             return None
-        if self._current == tips:
-            self._current = Tips(commit, tips.target)
+        if self._synced_tips == tips:
+            self._synced_tips = Tips(commit, tips.target)
         change.commit = commit
         return Landing("landed", tip, change, [])
 
     async def _merge_target(self) -> tuple[Tips, CheckResult | None]:
-        """Create the branch or bring it up to date with the target. Return the result of the check, if it has run."""
-        while (tips := await self._refs.read()) != self._current:
-            tip, target = tips
-            commit = target
-            name = self._refs.target_name
+        """Create the landing branch, or bring it up to date with the target.
+
+        Return the new tips, and the check result if a check was needed.
+        """
+        while True:  # repeats if someone else moves the branch during the check
+            tips = await self._refs.read()
+            if tips == self._synced_tips:
+                return tips, None
+            # A new branch, or one without commits of its own, moves straight to the target.
+            new_tip = tips.target
+            description = self._refs.target_name
+            if tips.landed:
+                comparison = await self._compare(tips)
+                if comparison.merged is None:
+                    self._synced_tips = tips
+                    return tips, None
+                if await self._git.is_ahead(tips.landed, tips.target):
+                    new_tip = await self._commit_merge(tips, comparison.merged, comparison.settled)
+                    description += f" with {LANDED}"
             check = None
-            if tip:
-                merged, _, settled, _ = await compare(self._git, tip, target, self._refs.target)
-                if not merged:
-                    break
-                if await self._git.is_ahead(tip, target):
-                    # With the target as the first parent, its history reads as if the person had merged the branch.
-                    message = f"Merge branch '{LANDED}'\n\n" + "".join(f"Task-Settled: {each}\n" for each in settled)
-                    message += self._trailers(target, is_checked=not merged.conflicts)
-                    commit = await self._commit(merged.tree, [target, tip], message)
-                    name = f"{name} with {LANDED}"
-                    if merged.conflicts:
-                        raise LandingPaused(self._describe_conflict(commit, merged.conflicts))
-            if not self._has_passed(await self._tree(commit)) or not tip:
-                check = await self._require_pass(commit, name)
-            if await self._refs.swap(tip, commit):
-                self._current = Tips(commit, target)
-                return self._current, check
-        self._current = tips
-        return tips, None
+            has_passed = self._has_passed(await self._tree(new_tip))
+            if not has_passed or not tips.landed:
+                check = await self._require_pass(new_tip, description)
+            if await self._refs.swap(tips.landed, new_tip):
+                self._synced_tips = Tips(new_tip, tips.target)
+                return self._synced_tips, check
+
+    async def _commit_merge(self, tips: Tips, merged: MergedTree, settled: list[str]) -> str:
+        """Return a merge commit of the target and the landing branch, or pause the merge queue if they conflict."""
+        message = f"Merge branch '{LANDED}'\n\n"
+        message += "".join(f"Task-Settled: {commit_id}\n" for commit_id in settled)
+        message += self._trailers(tips.target, is_checked=not merged.conflicts)
+        # With the target as the first parent, its history reads as if the user had merged the branch.
+        commit = await self._commit(merged.tree, [tips.target, tips.landed], message)
+        if merged.conflicts:
+            raise MergeQueuePaused(self._describe_conflict(commit, merged.conflicts))
+        return commit
 
     def _describe_conflict(self, commit: str, files: list[str]) -> str:
+        """Return instructions for resolving the conflicts in a merge commit by hand."""
         main = self._worktrees.checkout.main
         remote = shlex.quote(self._project.remote or ".")
         folder = shlex.quote(str(main.with_name(f"{main.name}.conflict")))
@@ -312,56 +393,68 @@ class LandingBranch:
             f"  git worktree remove {folder}"
         )
 
-    async def _copy(self, commits: list[LoggedCommit], tip: str, tree: str) -> str:
-        """Return `tip` plus copies of commits, which end with `tree`. From the first conflict on, they are squashed."""
-        messages = [each.message for each in commits]
+    async def _cherry_pick(self, commits: list[LoggedCommit], tip: str, final_tree: str) -> str:
+        """Copy commits onto `tip`, and return the last copy, whose content is `final_tree`.
+
+        If a commit conflicts, it and all later ones are squashed into the last copy.
+        """
+        messages = [commit.message for commit in commits]
         for commit in commits[:-1]:
-            if (merged := await self._git.merge(commit.parents[0], tip, commit.id)).conflicts:
+            merged = await self._git.merge(commit.parents[0], tip, commit.id)
+            if merged.conflicts:
                 break
             tip = await self._commit(merged.tree, [tip], messages.pop(0))
-        return await self._commit(tree, [tip], "\n\n".join(messages) or f"Add the changes of {LANDED}")
+        return await self._commit(final_tree, [tip], "\n\n".join(messages) or f"Add the changes of {LANDED}")
 
     async def _commit(self, tree: str, parents: list[str], message: str) -> str:
-        signs, identity = await asyncio.gather(
+        """Create a commit with the user's identity and signature, if these are configured. No branch moves."""
+        sign_setting, identity = await asyncio.gather(
             self._git.run("config", "--type=bool", "commit.gpgSign", codes=(0, 1)),
             self._git.run("var", "GIT_AUTHOR_IDENT", codes=(0, 128)),
         )
-        options = [*(f"-p{each}" for each in parents), "-S" if signs == "true" else "--no-gpg-sign"]
+        must_sign = sign_setting == "true"
+        options = [f"-p{parent}" for parent in parents]
+        options.append("-S" if must_sign else "--no-gpg-sign")
         env = NO_PROMPTS if identity else NO_PROMPTS | OWN_IDENTITY
         try:
-            async with asyncio.timeout(SIGNING_S if signs == "true" else None):
+            async with asyncio.timeout(SIGNING_S if must_sign else None):
                 return await self._git.run("commit-tree", *options, tree, stdin=os.fsencode(f"{message}\n"), env=env)
         except (GitError, TimeoutError) as error:
-            if signs != "true":
+            if not must_sign:
                 raise
-            raise LandingPaused(
+            raise MergeQueuePaused(
                 f"A commit cannot be signed without a prompt ({str(error) or 'no reply'}). "
                 "Unlock your key, or run `git config commit.gpgSign false` in this repository."
             ) from None
 
     def _trailers(self, parent: str, *, is_checked: bool = True) -> str:
+        """Return the trailers that end each of our commits: its check, and a unique mark (see `history.py`)."""
         command = _sanitize(" ".join(self._project.check.split())) if is_checked else ""
         mark = parent[:MARK_LENGTH] + os.urandom(4).hex()  # a colleague's landing branch can have the same parent
-        return f"Task-Check: {f'passed {command}' if command else 'unchecked'}\nTask-Mark: {mark}"
+        check = f"passed {command}" if command else "unchecked"
+        return f"Task-Check: {check}\nTask-Mark: {mark}"
 
     async def _tree(self, commit: str) -> str:
         return await self._git.run("rev-parse", f"{commit}^{{tree}}")
 
     async def _check(self, commit: str, tree: str) -> CheckResult:
+        """Run the check on a commit. If it passes, record the commit's tree for `_has_passed`."""
         result = await self._worktrees.run_check(commit)
         if result.state == "passed":
             (self._refs.folder / "passed").write_bytes(msgspec.json.encode((tree, self._commands)))
         return result
 
     def _has_passed(self, tree: str) -> bool:
+        """Return whether the last successful check on this machine had this tree, and the current commands."""
         file = self._refs.folder / "passed"
         return file.exists() and file.read_bytes() == msgspec.json.encode((tree, self._commands))
 
     async def _require_pass(self, commit: str, name: str) -> CheckResult:
+        """Run the check on a commit that has no new change, and pause the merge queue if it fails."""
         (self._refs.folder / "passed").unlink(missing_ok=True)
         result = await self._check(commit, await self._tree(commit))
         if result.state == "failed":
-            raise LandingPaused(
+            raise MergeQueuePaused(
                 f"The check `{result.command}` fails on {name} ({commit[:MARK_LENGTH]}), without any new change. "
                 f"Repair what it needs, or commit a fix to {self._refs.target_name}.",
                 result,
@@ -370,6 +463,7 @@ class LandingBranch:
 
 
 def _belongs_to(commit: LoggedCommit, task: Mapping[str, Any]) -> bool:
+    """Return whether a commit lands or reverts a task. The creation time separates tasks with the same id."""
     trailers = commit.trailers
     is_same_time = trailers.get("Task-Created") == task["createdAt"]
     return is_same_time and task["id"] in {trailers.get("Task"), trailers.get("Task-Rejected")}
@@ -382,5 +476,6 @@ def _sanitize(text: str) -> str:
 
 
 def _subject(text: str) -> str:
+    """Return the first line of a text, shortened to a commit subject."""
     line = " ".join(_sanitize(text).partition("\n")[0].split())
     return line if len(line) <= SUBJECT_MAX else f"{textwrap.wrap(line, SUBJECT_MAX - 3)[0]}..."

@@ -16,10 +16,12 @@ if TYPE_CHECKING:
 
     from claudebench.work.git import Git
 
-READ_BYTES_MAX = 2_000_000
+READ_BYTES_MAX = 2_000_000  # how much of a patch is searched for warnings
 WARNINGS_MAX = 12
 WARNING_BYTES_MAX = 300
 DIFF = ("diff-tree", "-r", "-M", "-l1000", "--no-ext-diff", "--no-textconv")
+NUMSTAT = re.compile(r"([-\d]+)\t([-\d]+)\t(?:([^\0]+)|\0([^\0]+)\0([^\0]+))\0")
+"""An entry of `--numstat -z`: added lines, deleted lines, and either a path or the two paths of a rename."""
 CI_FILE = re.compile(
     r"\.github/(workflows|actions)/|\.(circleci|buildkite|woodpecker|forgejo|gitea|gitlab/ci)/|(.*/)?Jenkinsfile$"
     r"|\.?(gitlab-ci|travis|drone|cirrus|appveyor|(azure|bitbucket)-pipelines)\.ya?ml$"
@@ -35,6 +37,7 @@ CHECK_SETTING = re.compile(
     re.MULTILINE,
 )
 TEST_FILE = re.compile(r"(.*/)?((tests?|specs?|__tests__)/|test_[^/]*$|tests?\.\w+$)|.*([._](test|spec)|Tests?)\.\w+$")
+# These two match a patch line that declares or skips a test. Their group is the line's `+` or `-`.
 TEST = re.compile(
     r"^([-+])[ \t]*(?:(?:async )?def test|func Test|(?:[xf]?it|x?test)(?:\.\w+)*[( ]\s*['\"`]"
     r"|#\[(?:\w+::)?test\b|@Test\b)",
@@ -49,67 +52,92 @@ SKIP = re.compile(
 
 
 async def describe_change(git: Git, base: str, commit: str) -> CodeChange:
-    """Return the difference between two commits or trees, within the limits of the model."""
+    """Return the difference between two commits or trees, truncated to fit into a task's metadata."""
     git = replace(git, options=(*git.options, "-c", "core.bigFileThreshold=2m"))  # a larger file counts as binary
-    listed, patch = await asyncio.gather(
+    numstat, patch = await asyncio.gather(
         git.run(*DIFF, "--numstat", "-z", base, commit), git.run(*DIFF, "-p", base, commit, bytes_max=READ_BYTES_MAX)
     )
     diff = fit(patch[:DIFF_BYTES_MAX], DIFF_BYTES_MAX)
     change = CodeChange(diff=diff, is_diff_cut=len(diff) < len(patch))
-    size = 0
+    files_bytes = 0
     paths = []
-    for added, deleted, path, old, new in re.findall(
-        r"([-\d]+)\t([-\d]+)\t(?:([^\0]+)|\0([^\0]+)\0([^\0]+))\0", listed
-    ):
-        file = FileChange(fit(path or new, FILES_BYTES_MAX), int(added.strip("-") or 0), int(deleted.strip("-") or 0))
-        paths.append((path or old, path or new))
+    for added, deleted, path, renamed_from, renamed_to in NUMSTAT.findall(numstat):
+        old_path = path or renamed_from
+        new_path = path or renamed_to
+        paths.append((old_path, new_path))
+        file = FileChange(fit(new_path, FILES_BYTES_MAX), _line_count(added), _line_count(deleted))
         change.file_count += 1
         change.added += file.added
         change.deleted += file.deleted
-        if (size := size + len(msgspec.json.encode(file)) + 1) < FILES_BYTES_MAX:
+        files_bytes += len(msgspec.json.encode(file)) + len(",")
+        if files_bytes < FILES_BYTES_MAX:
             change.files.append(file)
     warnings = list(_warnings(paths, patch))
     if len(warnings) > WARNINGS_MAX:
-        warnings[WARNINGS_MAX - 1 :] = [f"There are {len(warnings) - WARNINGS_MAX + 1} more warnings."]
-    change.warnings = [fit(each, WARNING_BYTES_MAX) for each in warnings]
+        shown = warnings[: WARNINGS_MAX - 1]
+        warnings = [*shown, f"There are {len(warnings) - len(shown)} more warnings."]
+    change.warnings = [fit(warning, WARNING_BYTES_MAX) for warning in warnings]
     return change
 
 
-def _warnings(paths: list[tuple[str, str]], patch: str) -> Iterator[str]:
-    # A file that becomes a link has two patches with one header.
+def _line_count(field: str) -> int:
+    return 0 if field == "-" else int(field)  # git prints `-` for a binary file
+
+
+def _split_by_file(patch: str) -> list[str]:
+    """Return the patch of each file. Long lines are truncated, so that searching them stays fast."""
     patches: dict[str, str] = {}
     for text in f"\n{patch}".split("\ndiff --git ")[1:]:
         header = text.partition("\n")[0]
+        # A file that becomes a link has two patches with the same header.
         patches[header] = patches.get(header, "") + re.sub(r"(?m)^(.{300}).+", r"\1", text)
-    texts = [*patches.values(), *[""] * (len(paths) - len(patches))]
-    if len(patches) < len(paths) or len(patch.encode(errors="replace")) >= READ_BYTES_MAX - 1:
+    return list(patches.values())
+
+
+def _warnings(paths: list[tuple[str, str]], patch: str) -> Iterator[str]:
+    """Yield warnings about edits that could weaken the check. `paths` has each file's old and new path."""
+    file_patches = _split_by_file(patch)
+    unread_files = len(paths) - len(file_patches)
+    if unread_files > 0 or len(patch.encode(errors="replace")) >= READ_BYTES_MAX - 1:
         yield "The change is too large to search all of it for deleted or skipped tests."
-    added = {line[1:].strip() for text in texts for line in text.split("\n") if line.startswith("+")}
-    for (old, path), text in zip(paths, texts, strict=False):
-        changes_setting = path.endswith(CHECK_SETTING_FILES) and CHECK_SETTING.search(text)
-        if CI_FILE.match(old) or CI_FILE.match(path):
+    file_patches += [""] * unread_files
+    added_lines = {line[1:].strip() for text in file_patches for line in text.split("\n") if line.startswith("+")}
+    for (old_path, path), file_patch in zip(paths, file_patches, strict=False):
+        changes_setting = path.endswith(CHECK_SETTING_FILES) and CHECK_SETTING.search(file_patch)
+        if CI_FILE.match(old_path) or CI_FILE.match(path):
             yield f"The CI file {path} is changed."
-        elif CHECK_FILE.match(old) or CHECK_FILE.match(path) or changes_setting:
+        elif CHECK_FILE.match(old_path) or CHECK_FILE.match(path) or changes_setting:
             yield f"{path} is changed, which can change what the check runs."
-        elif old != path and TEST_FILE.match(old) and not TEST_FILE.match(path):
-            yield f"The test file {old} is renamed to {path}, where it may not run."
-        elif TEST_FILE.match(path) or path.endswith(".rs"):
-            yield from _test_warnings(path, text, added)
+        elif old_path != path and TEST_FILE.match(old_path) and not TEST_FILE.match(path):
+            yield f"The test file {old_path} is renamed to {path}, where it may not run."
+        elif TEST_FILE.match(path) or path.endswith(".rs"):  # Rust keeps tests beside the code
+            yield from _test_warnings(path, file_patch, added_lines)
 
 
-def _test_warnings(path: str, patch: str, added: set[str]) -> Iterator[str]:
-    # A test that has moved to another file is not deleted, nor is one that has a new name.
-    tests = [each for each in patch.split("\n") if TEST.match(each)]
-    growth = _growth(TEST, patch)
-    gone = sum(each[0] == "-" and (each[1:].strip() not in added or "#[" in each) for each in tests)
-    if (count := min(gone, -growth)) > 0:
-        yield f"{count} test{'s are' if count > 1 else ' is'} deleted from {path}."
-    elif not tests and "\ndeleted file mode" in patch and TEST_FILE.match(path.rpartition("/")[2]):
+def _test_warnings(path: str, patch: str, added_lines: set[str]) -> Iterator[str]:
+    """Yield warnings about tests that one file's patch deletes or skips. `added_lines` covers all files."""
+    test_lines = [line for line in patch.split("\n") if TEST.match(line)]
+    removed = [line[1:].strip() for line in test_lines if line.startswith("-")]
+    # A test that is added elsewhere has only moved. Rust's `#[test]` has no name, so it cannot be traced.
+    not_moved = [line for line in removed if line not in added_lines or "#[" in line]
+    net_new_tests = _net_added(TEST, patch)
+    deleted_count = min(len(not_moved), -net_new_tests)  # a renamed test leaves the net count unchanged
+    file_name = path.rpartition("/")[2]
+    if deleted_count > 0:
+        subject = "tests are" if deleted_count > 1 else "test is"
+        yield f"{deleted_count} {subject} deleted from {path}."
+    elif not test_lines and "\ndeleted file mode" in patch and TEST_FILE.match(file_name):
         yield f"The test file {path} is deleted."
-    # A new test is often for some platforms only.
-    if (count := _growth(SKIP, re.sub(r"skip(if|If|Unless)", "", patch) if growth > 0 else patch)) > 0:
-        yield f"{count} new line{'s skip' if count > 1 else ' skips'} tests in {path}."
+
+    if net_new_tests > 0:  # a new test is often for some platforms only, so ignore conditional skips
+        patch = re.sub(r"skip(if|If|Unless)", "", patch)
+    skip_count = _net_added(SKIP, patch)
+    if skip_count > 0:
+        subject = "lines skip" if skip_count > 1 else "line skips"
+        yield f"{skip_count} new {subject} tests in {path}."
 
 
-def _growth(pattern: re.Pattern[str], patch: str) -> int:
-    return sum(1 if sign == "+" else -1 for sign in pattern.findall(patch))
+def _net_added(pattern: re.Pattern[str], patch: str) -> int:
+    """Return the number of added lines that match a pattern, minus the number of deleted ones."""
+    signs = pattern.findall(patch)
+    return signs.count("+") - signs.count("-")

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult
 
 POLL_S = 0.02
-STALE_LOCK_S = 10
-NETWORK_S = 300
+STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a killed git
+NETWORK_S = 300  # the timeout of a fetch or push
 LOCAL = f"refs/heads/{LANDED}"
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 NO_PROMPTS = {
@@ -31,8 +31,8 @@ NO_PROMPTS = {
 }  # fmt: skip
 
 
-class LandingPaused(Exception):
-    """Nothing can land, and no task is at fault. `reason` names the next step for the person."""
+class MergeQueuePaused(Exception):
+    """Raised when nothing can land, and no task is the cause. `reason` includes the next step for the user."""
 
     def __init__(self, reason: str, check: CheckResult | None = None) -> None:
         super().__init__(reason)
@@ -41,14 +41,19 @@ class LandingPaused(Exception):
 
 
 class Tips(NamedTuple):
-    """The commits of the landing branch, '' before it exists, and of the target."""
+    """The latest commits of the landing branch and of the target; '' for a branch that does not exist."""
 
     landed: str
     target: str
 
+    @property
+    def both_exist(self) -> bool:
+        """Whether both branches exist."""
+        return bool(self.landed and self.target)
+
 
 class LandingRefs:
-    """The two branches. With a remote, the local landing branch is a copy for the person to look at."""
+    """The refs of the landing branch and the target. With a remote, the local landing branch is only a copy."""
 
     def __init__(self, git: Git, common_dir: Path, project: Project) -> None:
         self._git = git
@@ -62,51 +67,57 @@ class LandingRefs:
         self.folder = common_dir / "claudebench-landing"
 
     async def read(self, *, strict: bool = True) -> Tips:
-        """Fetch both branches. Unless `strict`, they can be missing, or be those of the last fetch."""
+        """Fetch both branches and return their tips. With `strict`, a failed fetch or a missing target raises."""
         if self._remote:
-            # As a pattern, the landing branch may be missing.
+            # The `*` makes it a pattern, so the fetch succeeds if the landing branch does not exist yet.
             specs = (f"+{LOCAL}*:{self._landed}*", f"+refs/heads/{self._branch}:{self.target}")
             try:
-                await self._connect(*FETCH, "--prune", "--", self._remote, *specs)
-            except LandingPaused:
+                await self._run_on_remote(*FETCH, "--prune", "--", self._remote, *specs)
+            except MergeQueuePaused:
                 if strict:
                     raise
-        found = await self._list("objectname", self._landed, self.target, LOCAL)
-        if found.get(self._landed) not in {None, found.get(LOCAL)}:
-            await self._update_copy(found[self._landed])
-        if strict and self.target not in found:
-            raise LandingPaused(f"The target branch {self.target_name} does not exist. Create it again.")
+        commits = await self._read_refs("objectname", self._landed, self.target, LOCAL)
+        landed = commits.get(self._landed, "")
+        local_copy = commits.get(LOCAL, "")
+        if landed and landed != local_copy:
+            await self._update_copy(landed)
+        if strict and self.target not in commits:
+            raise MergeQueuePaused(f"The target branch {self.target_name} does not exist. Create it again.")
         # A host can delete the branch with its pull request. The next push restores it from the copy.
-        return Tips(found.get(self._landed) or found.get(LOCAL, ""), found.get(self.target, ""))
+        return Tips(landed or local_copy, commits.get(self.target, ""))
 
     async def swap(self, old: str, new: str) -> bool:
         """Move the landing branch from `old` to a descendant. Return False if it was no longer at `old`."""
         try:
             if self._remote:
                 options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
-                await self._connect("push", *options, "--", self._remote, f"{new}:{LOCAL}")
+                await self._run_on_remote("push", *options, "--", self._remote, f"{new}:{LOCAL}")
             else:
                 await self.require_free()
                 async with self._writing():
                     await self._git.run("update-ref", "-m", "claudebench: land", LOCAL, new, old)
-        except (GitError, LandingPaused):
-            if (tip := (await self.read()).landed) == old:
+        except (GitError, MergeQueuePaused):
+            tip = (await self.read()).landed
+            if tip == old:  # nobody else moved the branch, so the error has another cause
                 raise
-            if not tip or await self._git.is_ahead(new, tip):  # else only the reply was lost
+            # If the branch contains `new`, the push has succeeded and only its reply was lost.
+            if not tip or await self._git.is_ahead(new, tip):
                 return False
         if self._remote:
             await self._update_copy(new)
         return True
 
     async def require_free(self) -> None:
-        """Raise `LandingPaused` if a move of the landing branch would change a checkout."""
-        if not self._remote and (path := (await self._list("worktreepath", LOCAL)).get(LOCAL)):
-            raise LandingPaused(f"{LANDED} is checked out in {path}. Run `git switch --detach` there.")
+        """Raise `MergeQueuePaused` if a move of the landing branch would change a checkout."""
+        if self._remote:
+            return
+        if path := await self._find_checkout(LOCAL):
+            raise MergeQueuePaused(f"{LANDED} is checked out in {path}. Run `git switch --detach` there.")
 
     async def require_shared(self, tips: Tips) -> None:
-        """Raise `LandingPaused` if work has landed in this repository only, such as before it had a remote."""
+        """Raise `MergeQueuePaused` if work has landed in this repository only, such as before it had a remote."""
         if await self._git.run("rev-list", "-1", "--ignore-missing", LOCAL, "--not", *tips, "--"):
-            raise LandingPaused(
+            raise MergeQueuePaused(
                 f"Your {LANDED} has commits that {self._remote} lacks. "
                 f"Merge it into {self._branch} and push, then run `git branch -D {LANDED}`."
             )
@@ -117,7 +128,7 @@ class LandingRefs:
         if old and await self._git.is_ahead(old, new):
             step = f"Push them to {self._remote}, then merge again." if self._remote else "Merge again."
             raise Conflict(f"{self._branch} has commits that {LANDED} lacks. {step}")
-        path = (await self._list("worktreepath", ref)).get(ref)
+        path = await self._find_checkout(ref)
         try:
             if path:
                 options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
@@ -130,19 +141,31 @@ class LandingRefs:
             raise Conflict(f"{self._branch} cannot be moved ({error}). Run `git status`, then merge again.") from None
 
     async def _update_copy(self, tip: str) -> None:
-        async with self._writing():  # git refuses if the person has checked it out, or has committed to it
+        """Fast-forward the local landing branch, unless the user has checked it out or has committed to it."""
+        async with self._writing():
             await self._git.run(*FETCH, ".", f"{tip}:{LOCAL}", codes=(0, 1, 128))
 
-    async def _list(self, field: str, *refs: str) -> dict[str, str]:
-        lines = await self._git.run("for-each-ref", f"--format=%(refname) %({field})", *refs)
-        return dict(each.partition(" ")[::2] for each in lines.split("\n"))
+    async def _find_checkout(self, ref: str) -> str:
+        """Return the path of the worktree in which a branch is checked out, or ''."""
+        paths = await self._read_refs("worktreepath", ref)
+        return paths.get(ref, "")
 
-    async def _connect(self, *arguments: str) -> None:
+    async def _read_refs(self, field: str, *refs: str) -> dict[str, str]:
+        """Return one field of `git for-each-ref` for each of the refs that exists."""
+        output = await self._git.run("for-each-ref", f"--format=%(refname) %({field})", *refs)
+        values = {}
+        for line in output.split("\n"):
+            ref, _, value = line.partition(" ")
+            values[ref] = value
+        return values
+
+    async def _run_on_remote(self, *arguments: str) -> None:
+        """Run a fetch or a push. Any failure pauses the merge queue."""
         try:
             async with self._writing(), asyncio.timeout(NETWORK_S):
                 await self._git.run(*arguments, env=NO_PROMPTS)
         except (GitError, TimeoutError) as error:
-            raise LandingPaused(
+            raise MergeQueuePaused(
                 f"The remote {self._remote} is not usable ({str(error) or 'no reply'}). "
                 f"Make sure that git can fetch {self._branch} and push {LANDED} there without a prompt."
             ) from None
@@ -151,7 +174,8 @@ class LandingRefs:
     async def _writing(self) -> AsyncIterator[None]:
         """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
         async with _locked(self.folder / "refs.lock"):
-            for ref in {LOCAL, self._landed, self.target if self._remote else LOCAL}:
+            written_refs = (LOCAL, self._landed, self.target) if self._remote else (LOCAL,)
+            for ref in written_refs:
                 file = self._common_dir / f"{ref}.lock"
                 with suppress(FileNotFoundError):
                     while abs(time.time() - file.stat().st_mtime) < STALE_LOCK_S:  # noqa: ASYNC110 - git may run still
@@ -171,11 +195,14 @@ async def _locked(path: Path) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def queue_up(folder: Path) -> AsyncIterator[None]:
-    """Hold a lock that all processes of this machine get in the order of their arrival. A kill releases it."""
+    """Hold a lock that this machine's processes get in order of arrival. It is released if its holder is killed.
+
+    Each caller locks a ticket file named after the current time, then waits for the locks of all earlier tickets.
+    """
     ticket = folder / f"{time.time_ns()}-{os.urandom(4).hex()}"
     async with _locked(ticket):
         try:
-            for earlier in sorted(each for each in folder.iterdir() if each < ticket):  # noqa: ASYNC240
+            for earlier in sorted(other for other in folder.iterdir() if other < ticket):  # noqa: ASYNC240
                 async with _locked(earlier):
                     earlier.unlink(missing_ok=True)
             async with _locked(folder.with_suffix(".lock")):  # two that arrive together can miss each other's ticket

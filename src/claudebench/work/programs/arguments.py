@@ -34,8 +34,9 @@ def check_command(command: Sequence[str]) -> list[str]:
             "a shell would run a value of the task as code; pass it as an argument instead, "
             """for example: sh -c 'echo "$1"' sh {text}"""
         )
-    names_server = any(word.partition("=")[0] in {"--standalone", "--server"} for word in command)
-    return [program, *([] if names_server else standalone_option(program)), *command[1:]]
+    chooses_server = any(word.partition("=")[0] in {"--standalone", "--server"} for word in command)
+    extra_options = [] if chooses_server else standalone_option(program)
+    return [program, *extra_options, *command[1:]]
 
 
 def standalone_option(program: str, environment: Mapping[str, str] | None = None) -> list[str]:
@@ -71,19 +72,24 @@ def require_program(name: str) -> str:
 
 
 def _runs_task_as_code(command: Sequence[str]) -> bool:
-    """Return whether the code of a shell has a field, or the shell reads its code from stdin, which has the task."""
+    """Return whether a command would make a shell execute a task's text.
+
+    That happens if a `-c` script contains a field such as `{text}`, or if the shell reads its script from stdin.
+    """
     words = iter(command)
     if not any(PurePath(word).name in SHELLS for word in words):
         return False
-    letters = ""
-    for word in words:  # those after the name of the shell
+    short_options = ""
+    for word in words:  # the iterator continues after the name of the shell
         if _OPTION_WITH_VALUE.fullmatch(word):
             next(words, None)
-        elif not word.startswith(("-", "+")):
-            return "s" in letters or ("c" in letters and bool(_FIELD.search(word)))
+        elif not word.startswith(("-", "+")):  # the first operand: a script file, or with `-c` the script itself
+            reads_stdin = "s" in short_options
+            script_has_field = "c" in short_options and bool(_FIELD.search(word))
+            return reads_stdin or script_has_field
         if not word.startswith("--"):
-            letters += word
-    return True
+            short_options += word
+    return True  # without an operand, the shell reads stdin
 
 
 def fill_arguments(arguments: Sequence[str], task: Mapping[str, Any]) -> list[str]:
@@ -95,7 +101,7 @@ def fill_arguments(arguments: Sequence[str], task: Mapping[str, Any]) -> list[st
         FailTask: an argument would become an option or a command of an agent, or contains a null character.
     """
     has_slash_commands = any(PurePath(word).name in _HAVE_SLASH_COMMANDS for word in arguments)
-    filled = [_FIELD.sub(lambda found: str(task.get(found[1], "")), argument) for argument in arguments]
+    filled = [_FIELD.sub(lambda field: str(task.get(field[1], "")), argument) for argument in arguments]
     for argument, template in zip(filled, arguments, strict=True):
         if argument.startswith("-") and not template.startswith("-"):
             raise FailTask(

@@ -32,21 +32,32 @@ if TYPE_CHECKING:
 TICK_S = 0.25
 PUBLISH_S = 1.0
 REASON_MAX = 2_000  # characters
-AT_ONCE_S = 10.0
-FAILURES_MAX = 5
+AT_ONCE_S = 10.0  # a failure within this time suggests a broken program rather than a hard task
+FAILURES_MAX = 5  # such failures in a row pause the program
 PROBE_S = 60.0  # a probe that runs for this long has succeeded
 FAILING_PAUSE_S = (0.25, 120.0)  # the first and the longest
 LIMIT_PAUSE_S = (60.0, 1800.0)  # if the time of the reset is unknown
 PATIENCE_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
-RESET_RANGE_S = (-600.0, 8 * 86_400.0)  # from now; other times of a reset are not believed
-DELAY_S = 30.0
+RESET_RANGE_S = (-600.0, 8 * 86_400.0)  # from now; a reset time outside this range counts as unknown
+DELAY_S = 30.0  # the least delay of a task that is released because its program keeps failing
 DAY_S = 86_400
 TRY_LATER = 75  # the exit code with which a program releases its task
 
 
 @dataclass(slots=True, eq=False)
 class ProgramState:
-    """A program is paused while it has a `reason`. After the Unix time `until`, it admits a probe."""
+    """The circuit breaker of one program.
+
+    Args:
+        runs: the number of runs in progress.
+        failures: the number of tasks in a row that have failed at once.
+        pauses: the number of pauses in a row, which determines the length of the next one.
+        reason: why the program is paused; '' if it is not.
+        until: the Unix time after which a paused program may run once, as a probe.
+        delay_s: how long a task that is released during the pause stays unavailable.
+        is_awaited: whether `--until-empty` waits for the end of the pause.
+        probe_began: the Unix time at which the current probe began, or 0.
+    """
 
     program: Program
     runs: int = 0
@@ -54,18 +65,18 @@ class ProgramState:
     pauses: int = 0
     reason: str = ""
     until: float = 0
-    delay_s: float = 0  # of the tasks that are released
+    delay_s: float = 0
     is_awaited: bool = True
     probe_began: float = 0
 
     @property
     def is_waiting(self) -> bool:
-        """Whether it admits no run."""
+        """Whether the program is paused, and it is too early for a probe."""
         return bool(self.reason) and time() < self.until
 
 
 class ProgramPool:
-    """The programs of a worker. `on_event` receives `paused` or `resumed`, and a sentence for the person."""
+    """The programs of a worker. `on_event` receives `paused` or `resumed`, and a sentence for the user."""
 
     def __init__(self, programs: Sequence[Program], client: AsyncClient, on_event: Callable[[str, str], None]) -> None:
         self._states = {program: ProgramState(program) for program in programs}
@@ -79,35 +90,41 @@ class ProgramPool:
     @property
     def reasons(self) -> list[str]:
         """A sentence for each pause in force."""
-        return list(filter(None, [self._queue_reason, *(each.reason for each in self._states.values())]))
+        reasons = [self._queue_reason, *(state.reason for state in self._states.values())]
+        return [reason for reason in reasons if reason]
 
     @asynccontextmanager
     async def control(self, loop: TaskLoop) -> AsyncIterator[None]:
         """Limit the claims of a loop to what can run, and show the pauses on the server."""
         self._loop = loop
         self._throttle()
-        background = [asyncio.create_task(each) for each in (self._follow_clock(), self._publish(loop.instance_id))]
+        clock = asyncio.create_task(self._follow_clock())
+        publisher = asyncio.create_task(self._publish(loop.instance_id))
         try:
             yield
         finally:
-            for task in filter(None, [*background, self._queue_pause]):
-                task.cancel()
+            clock.cancel()
+            publisher.cancel()
+            if self._queue_pause:
+                self._queue_pause.cancel()
 
     @contextmanager
     def use(self, preferred: str = "") -> Iterator[Program]:
-        """Return the program with this name unless it is paused, or else the least busy one.
+        """Yield a program for one run: the preferred one unless it is paused, or else the least busy one.
 
         Raises:
             Paused: all programs are paused, or the queue is.
         """
-        usable = [each for each in self._states.values() if not each.is_waiting and not each.probe_began]
+        usable = [state for state in self._states.values() if not state.is_waiting and not state.probe_began]
         if self._queue_reason or not usable:
-            delay_s = 0 if self._queue_reason else min(each.delay_s for each in self._states.values())
+            delay_s = 0 if self._queue_reason else min(state.delay_s for state in self._states.values())
             if delay_s and self._loop:
                 self._loop.is_patient = True  # the worker has delayed the task, so it must not end without it
             raise Paused("; ".join(self.reasons), delay_s)
-        state = min(usable, key=lambda each: (each.program.name != preferred, each.runs))
-        if is_probe := bool(state.reason):
+        matching = [state for state in usable if state.program.name == preferred]
+        state = min(matching or usable, key=lambda candidate: candidate.runs)
+        is_probe = bool(state.reason)
+        if is_probe:
             state.probe_began = time()
         state.runs += 1
         try:
@@ -118,33 +135,34 @@ class ProgramPool:
                 state.probe_began = 0
 
     def record(self, program: Program, job: Job, ending: Ending) -> bool:
-        """Record how a run ended. Return True if the task is not at fault: call `use` again for it."""
+        """Update a program's circuit breaker after a run. Return True if the run should not count against the task."""
         state = self._states[program]
         if ending.limit_resets_at is not None:
             self._pause_for_limit(state, ending.limit_resets_at)
             return True
-        if ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or "outcome" in ending.report:
+        program_works = ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or "outcome" in ending.report
+        if program_works:
             state.failures = 0
             if not state.is_waiting:  # or else the run began before the pause
                 self._resume(state)
             return False
         if state.reason:
-            self._open(state, state.reason if state.is_waiting else _describe_failures(program, ending))
+            self._pause_with_backoff(state, state.reason if state.is_waiting else _describe_failures(program, ending))
             return True
-        if job.attempt == 1:  # the retries of bad tasks follow each other at the end of a queue
+        if job.attempt == 1:  # retries do not count: at the end of a queue, only the bad tasks are left
             state.failures += 1
         if state.failures >= FAILURES_MAX:
-            self._open(state, _describe_failures(program, ending))
+            self._pause_with_backoff(state, _describe_failures(program, ending))
         return False
 
     def pause(self, program: Program, reason: str) -> None:
         """Pause a program that cannot start or would not be guarded. It is tried again after a growing time."""
-        self._open(self._states[program], f"{program.name} is paused: {reason}")
+        self._pause_with_backoff(self._states[program], f"{program.name} is paused: {reason}")
 
     def pause_queue(
         self, reason: str, until: Callable[[], Awaitable[object]], on_resume: Callable[[], object] = lambda: None
     ) -> None:
-        """Claim nothing until `until()` returns or the person ends the pause. Then call `on_resume`."""
+        """Claim nothing until `until()` returns or the user ends the pause. Then call `on_resume`."""
         if reason != self._queue_reason:
             self._on_event("paused", reason)
         self._queue_reason = reason
@@ -157,7 +175,7 @@ class ProgramPool:
     async def _wait_for_queue(self, until: Callable[[], Awaitable[object]]) -> None:
         try:
             await until()
-        except Exception:  # noqa: BLE001 - the person can still end the pause
+        except Exception:  # noqa: BLE001 - the user can still end the pause
             log.exception("the queue stays paused until: claudebench resume")
         else:
             self._resume_queue()
@@ -168,38 +186,47 @@ class ProgramPool:
             self._queue_reason = ""
             self._queue_pause = None
             self._on_resume()
-            self._on_event("resumed", "the queue goes on")
+            self._on_event("resumed", "the queue continues")
             self._throttle()
 
     def _pause_for_limit(self, state: ProgramState, resets_at: float) -> None:
+        """Pause a program until its usage limit resets. Without a plausible future reset time, use a backoff."""
         now = time()
-        is_known = RESET_RANGE_S[0] < resets_at - now < RESET_RANGE_S[1]
-        is_ahead = is_known and resets_at > now
-        if state.is_waiting and not (is_ahead and resets_at > state.until):
+        earliest_s, latest_s = RESET_RANGE_S
+        is_known = earliest_s < resets_at - now < latest_s
+        is_in_future = is_known and resets_at > now
+        extends_pause = is_in_future and resets_at > state.until
+        if state.is_waiting and not extends_pause:
             return  # another run has reported the same limit
-        state.pauses = 0 if is_ahead else state.pauses + 1
-        state.until = resets_at if is_ahead else now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
+        if is_in_future:
+            state.pauses = 0
+            state.until = resets_at
+        else:
+            state.pauses += 1
+            state.until = now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
         state.delay_s = 0
         state.is_awaited = is_known
         end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
-        self._announce(state, f"{state.program.name} has reached its usage limit, paused until {end}")
+        self._set_paused(state, f"{state.program.name} has reached its usage limit, paused until {end}")
 
-    def _open(self, state: ProgramState, reason: str) -> None:
+    def _pause_with_backoff(self, state: ProgramState, reason: str) -> None:
         if not state.is_waiting:
             state.pauses += 1
             pause_s = doubled_s(*FAILING_PAUSE_S, state.pauses)
             state.until = time() + pause_s
             state.is_awaited = pause_s < PATIENCE_S
             state.delay_s = DELAY_S + 4 * pause_s  # the task may be at fault, so the next probes get other tasks
-            self._announce(state, reason)
+            self._set_paused(state, reason)
 
-    def _announce(self, state: ProgramState, reason: str) -> None:
-        former = state.reason
-        state.reason = reason
-        if reason != former:
-            others = [each.program.name for each in self._states.values() if not each.reason]
-            go_on = f"; {join_names(others)} {'goes' if len(others) == 1 else 'go'} on" if others else ""
-            self._on_event("paused", reason + go_on)
+    def _set_paused(self, state: ProgramState, reason: str) -> None:
+        """Mark a program as paused, and report the reason if it is new."""
+        if reason != state.reason:
+            state.reason = reason
+            message = reason
+            if active := [other.program.name for other in self._states.values() if not other.reason]:
+                verb = "continues" if len(active) == 1 else "continue"
+                message += f"; {join_names(active)} {verb}"
+            self._on_event("paused", message)
         self._throttle()
 
     def _resume(self, state: ProgramState) -> None:
@@ -208,22 +235,24 @@ class ProgramPool:
             state.failures = 0
             state.pauses = 0
             state.probe_began = 0
-            self._on_event("resumed", f"{state.program.name} goes on")
+            self._on_event("resumed", f"{state.program.name} continues")
             self._throttle()
 
     def _throttle(self) -> None:
+        """Limit the loop's claims: none while the queue is paused, and only probes while all programs are paused."""
         if not self._loop:
             return
         states = self._states.values()
         if self._queue_reason:
             self._loop.throttle(0, is_awaited=False)
-        elif all(each.reason for each in states):
-            probes = sum(not each.is_waiting for each in states)
-            self._loop.throttle(probes, is_awaited=any(each.is_awaited for each in states))
+        elif all(state.reason for state in states):
+            ready_for_probe = [state for state in states if not state.is_waiting]
+            self._loop.throttle(len(ready_for_probe), is_awaited=any(state.is_awaited for state in states))
         else:
             self._loop.throttle(None)
 
     async def _follow_clock(self) -> None:
+        """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""
         while True:
             await asyncio.sleep(TICK_S)
             for state in self._states.values():
@@ -232,24 +261,33 @@ class ProgramPool:
             self._throttle()
 
     async def _publish(self, instance_id: str) -> None:
-        """Keep the pauses on the server up to date, and end them if a person has ended them there."""
-        shown: tuple[str, bool] | None = ("", True)
+        """Keep the pauses on the server up to date, and resume if the user has ended them there."""
+        published: tuple[str, bool] | None = ("", True)  # the `reason` and `claims` on the server; None if unknown
         while True:
             await asyncio.sleep(PUBLISH_S)
-            claims = not self._queue_reason and not all(each.reason for each in self._states.values())
+            claims = not self._queue_reason and not all(state.reason for state in self._states.values())
             reason = to_utf8("\n".join(self.reasons)[:REASON_MAX])
-            with suppress(ClaudeBenchError):  # the loop reports a server that is away
-                if (reason, claims) != shown:
-                    shown = None  # the call can take effect although it fails
+            with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
+                if (reason, claims) != published:
+                    published = None  # the call can take effect although it fails
                     await self._client.call("instance.set_pause", instanceId=instance_id, reason=reason, claims=claims)
-                    shown = reason, claims
+                    published = (reason, claims)
                 elif reason:
                     reply = await self._client.call("system.heartbeat", instanceId=instance_id)
-                    shown = shown if "paused" in reply else None
-                    if reply["alive"] and not shown:
-                        self._resume_queue()
-                        for state in self._states.values():
-                            self._resume(state)
+                    if "paused" not in reply:
+                        published = None
+                        if reply["alive"]:  # the server still knows this worker, so the user has ended the pause
+                            self._resume_all()
+
+    def _resume_all(self) -> None:
+        self._resume_queue()
+        for state in self._states.values():
+            self._resume(state)
+
+
+async def wait_forever() -> None:
+    """Never return. Pass this to `pause_queue` for a pause that only the user can end."""
+    await asyncio.Event().wait()
 
 
 def _describe_failures(program: Program, ending: Ending) -> str:

@@ -46,15 +46,15 @@ async def run_program(
     """
     with ExitStack() as files:
         worker_pipe, _ = _open_pipe(files)  # closed when this process ends, for whatever reason
-        output, written = _open_pipe(files)
-        source = files.enter_context(TemporaryFile())  # a pipe would block if the program does not read it
-        source.write(stdin)
-        source.seek(0)
+        output, output_writer = _open_pipe(files)
+        input_file = files.enter_context(TemporaryFile())  # a pipe would block if the program does not read it
+        input_file.write(stdin)
+        input_file.seek(0)
         process = await asyncio.create_subprocess_exec(
             *_supervise(command, worker_pipe),
-            stdin=source,
-            stdout=written,
-            stderr=written,
+            stdin=input_file,
+            stdout=output_writer,
+            stderr=output_writer,
             pass_fds=(worker_pipe, *kept_open),
             start_new_session=True,
             cwd=cwd,
@@ -73,10 +73,10 @@ async def run_attached(command: Sequence[str], env: Mapping[str, str]) -> int:
     On Linux it is in the foreground of the terminal.
     """
     with ExitStack() as files:
-        own_pipe, _ = _open_pipe(files)
+        worker_pipe, _ = _open_pipe(files)
         process = await asyncio.create_subprocess_exec(
-            *_supervise(command, own_pipe),
-            pass_fds=(own_pipe,),
+            *_supervise(command, worker_pipe),
+            pass_fds=(worker_pipe,),
             start_new_session=sys.platform != "linux",  # where the supervisor ends the processes of its group
             env=env,
         )
@@ -84,10 +84,12 @@ async def run_attached(command: Sequence[str], env: Mapping[str, str]) -> int:
 
 
 def _supervise(command: Sequence[str], pipe: int) -> tuple[str, ...]:
+    """Return the command line that runs a command under `supervisor.py`."""
     return (sys.executable, "-I", "-S", str(SUPERVISOR), str(pipe), *command)
 
 
 async def _wait(process: asyncio.subprocess.Process) -> int:
+    """Wait for a supervisor, and return its exit code as a shell would. If this is cancelled, stop it first."""
     try:
         code = await process.wait()
     except asyncio.CancelledError:
@@ -96,11 +98,13 @@ async def _wait(process: asyncio.subprocess.Process) -> int:
     if code < 0:  # the supervisor was killed; the system has then killed the program
         with suppress(ProcessLookupError):
             os.killpg(process.pid, SIGKILL)
-    return abs(code) + 128 if code < 0 else code
+        return 128 + abs(code)
+    return code
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
-    for _ in range(2):  # if this is cancelled, too, the supervisor kills at once
+    """Stop a supervisor and wait for it. A cancellation sends a second SIGTERM, on which it kills its processes."""
+    for _ in range(2):
         with suppress(ProcessLookupError):
             process.terminate()
         with suppress(asyncio.CancelledError):
@@ -110,8 +114,8 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 def _open_pipe(files: ExitStack) -> tuple[int, int]:
     ends = os.pipe()
-    for each in ends:
-        files.callback(os.close, each)
+    for descriptor in ends:
+        files.callback(os.close, descriptor)
     return ends
 
 
@@ -125,6 +129,7 @@ class _OutputReader:
         asyncio.get_running_loop().add_reader(pipe, self._read)
 
     def _read(self) -> bool:
+        """Pass on one chunk of output. Return False if there is none."""
         try:
             chunk = os.read(self._pipe, CHUNK_BYTES)
         except BlockingIOError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 import msgspec
 
@@ -21,7 +21,7 @@ class Assignment(NamedTuple):
     Args:
         task: the task. In a worktree, it also has `dependencies`, and `feedback` after the first round.
         directory: where the program runs.
-        prompt: the same as a text for a coding agent. It is hostile, because it contains the text of the task.
+        prompt: the task as a text for a coding agent. It is untrusted, because it contains the task's text.
         conversation: the conversation of an earlier run to resume, or ''.
     """
 
@@ -39,6 +39,18 @@ class Launch(NamedTuple):
     variables: Mapping[str, str]
 
 
+class RunReportReply(TypedDict, total=False):
+    """The reply of `agent.get_report`: what the server knows about one run of a program."""
+
+    halted: bool  # a halt denied the agent's last tool call
+    guarded: bool  # one of the agent's hooks has reached the server
+    outcome: str  # this and the next two are what the agent passed to `finish_task`
+    summary: str
+    parts: list[dict[str, Any]]
+    waitedFor: str  # a call that did not run, because nobody approved it
+    instanceId: str  # the agent's session
+
+
 @dataclass(slots=True)
 class Ending:
     """How one run of a program ended.
@@ -49,7 +61,7 @@ class Ending:
         answer: the last message of a coding agent.
         conversation: the id with which its conversation can be resumed.
         error: the error with which a coding agent has given up.
-        announced_reset: the Unix time at which a usage limit ends, although the agent may still go on.
+        announced_reset: the Unix time at which a usage limit ends, although the agent may still continue.
         limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
         is_over_budget: a budget has stopped it.
         report: what the server knows about the run, such as the outcome that the agent has reported.
@@ -64,7 +76,7 @@ class Ending:
     announced_reset: float = 0
     limit_resets_at: float | None = None
     is_over_budget: bool = False
-    report: dict[str, Any] = field(default_factory=dict)
+    report: RunReportReply = field(default_factory=RunReportReply)
 
 
 def last_line(text: str) -> str:

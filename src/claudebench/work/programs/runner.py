@@ -35,9 +35,9 @@ END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 
 LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
 CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
 RETRY_S = 1.0
-RELEASED_FIRST_S = 10.0
+RELEASED_FIRST_S = 10.0  # the delay of a released task, which doubles with each release
 RELEASED_MAX_S = 3600.0
-GIVEN_BACK_MAX = 3
+GIVEN_BACK_MAX = 3  # at this many releases, a task that the agent gives back becomes a question for the user
 PARTS_COMPLETED = "Its parts are completed."
 
 
@@ -52,11 +52,11 @@ class ProgramOutput:
         self._read = read
         self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
         self._incomplete_line = ""
-        self._left = OUTPUT_MAX - len(CUT) - 1  # bytes
-        self._end = ""
+        self._log_bytes_left = OUTPUT_MAX - len(CUT) - 1
+        self._tail = ""
 
     def add(self, output: bytes) -> None:
-        """Add a piece, which can end within a line or a character."""
+        """Add a chunk of output, which can end within a line or a character."""
         *lines, self._incomplete_line = (self._incomplete_line + self._decode(output)).split("\n")
         self._store(lines)
         if len(self._incomplete_line) > LINE_CHARACTERS_MAX:
@@ -69,19 +69,21 @@ class ProgramOutput:
             self._incomplete_line = ""
 
     def _store(self, lines: list[str]) -> None:
-        if not (shown := [each for each in map(self._read, lines) if each is not None]):
+        """Translate complete lines, display the last one, and append them to the task's log until that is full."""
+        shown = [line for line in map(self._read, lines) if line is not None]
+        if not shown:
             return
         text = to_utf8("\n".join(shown))
-        self._end = f"{self._end}\n{text}"[-END_CHARACTERS_MAX:]
-        if line := last_line(self._end):
+        self._tail = f"{self._tail}\n{text}"[-END_CHARACTERS_MAX:]
+        if line := last_line(self._tail):
             self._on_line(self._job, line)
-        if self._left >= 0:
-            self._left -= len(text.encode()) + 1
-            self._job.log(text if self._left >= 0 else CUT)
+        if self._log_bytes_left >= 0:
+            self._log_bytes_left -= len(text.encode()) + 1
+            self._job.log(text if self._log_bytes_left >= 0 else CUT)
 
     def __str__(self) -> str:
         """Return the end of the output, at most `END_CHARACTERS_MAX` characters."""
-        return self._end.strip()
+        return self._tail.strip()
 
 
 class ProgramNotStarted(ReleaseTask):
@@ -94,7 +96,7 @@ class ProgramNotStarted(ReleaseTask):
 
 
 class TaskInterrupted(ReleaseTask):
-    """The work on a task has ended early, such as by a halt. `reason` is for the person."""
+    """The work on a task has ended early, such as by a halt. `reason` is for the user."""
 
     def __init__(self, reason: str, delay_s: float = 0) -> None:
         super().__init__(delay_s)
@@ -107,7 +109,7 @@ class ProgramRunner:
 
     Args:
         variables: environment variables of the program, besides those about its task.
-        timeout_s: the time limit of one run. That of the task is valid, too.
+        timeout_s: the time limit of one run. The task's own timeout also applies.
         on_line: receives the latest line of output.
         budgets: None if the programs use no model.
     """
@@ -134,7 +136,8 @@ class ProgramRunner:
                 except Unguarded as error:
                     self.pool.pause(program, str(error))
                     continue
-                if not self.pool.record(program, job, ending):
+                should_retry = self.pool.record(program, job, ending)
+                if not should_retry:
                     break
         await self.require_success(job, program, ending)
         if parts := ending.report.get("parts"):
@@ -178,13 +181,13 @@ class ProgramRunner:
         is_running = True
         env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
         env |= _task_variables(job)
-        watcher = asyncio.create_task(self.budgets.watch(job, ending, limit) if self.budgets else asyncio.sleep(0))
+        budget_watcher = asyncio.create_task(self.budgets.watch(job, ending, limit)) if self.budgets else None
         try:
             async with limit:
                 ending.code = await run_program(
                     command, stdin=stdin, on_output=output.add, cwd=assignment.directory, env=env, kept_open=kept_open
                 )
-        except TimeoutError:
+        except TimeoutError:  # a usage limit or a budget also stops the program by expiring `limit`
             if ending.limit_resets_at is None and not ending.is_over_budget:
                 raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
         except OSError as error:
@@ -193,14 +196,17 @@ class ProgramRunner:
             raise ProgramNotStarted(job, f"{command[0]} cannot be started: {error.strerror}") from None
         finally:
             is_running = False
-            watcher.cancel()
+            if budget_watcher:
+                budget_watcher.cancel()
             output.finish()
-        ending.output, ending.seconds = str(output), monotonic() - began_s
+        ending.output = str(output)
+        ending.seconds = monotonic() - began_s
         program.finish(ending)
         await self._read_report(job, ending)
         return ending
 
     async def _read_report(self, job: Job, ending: Ending) -> None:
+        """Add the server's report to `ending`. Raise TaskInterrupted if a halt, not a budget, stopped the agent."""
         ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
         if ending.report["halted"] and not ending.is_over_budget:
             if not (self.budgets and await self.budgets.find_reached(taskId=job.id)):
@@ -208,16 +214,19 @@ class ProgramRunner:
             ending.is_over_budget = True
 
     async def _replace_token(self, job: Job, program: Program, env: dict[str, str]) -> dict[str, str]:
-        """Return the environment with a token for this task instead of that of the worker."""
-        if self.client.options()["token"]:  # without one, the program is the same user for the server anyway
-            env = {name: value for name, value in env.items() if name not in {TOKEN_VARIABLE, TOKEN_FILE_VARIABLE}}
-            # After `join`, an agent has a token in its settings, and its shell may do what its tools can.
-            if not (program.agent and find_membership(self.client.url)):
-                env[TOKEN_VARIABLE] = (await self.call("task.create_token", id=job.id, epoch=job.epoch))["token"]
+        """Return the environment with the worker's token replaced by a token for this task only."""
+        if not self.client.options()["token"]:  # the server then sees the program as the same user anyway
+            return env
+        env = {name: value for name, value in env.items() if name not in {TOKEN_VARIABLE, TOKEN_FILE_VARIABLE}}
+        # After `claudebench join`, an agent has a token in its settings, and its shell may do what its tools can.
+        has_member_token = program.agent and find_membership(self.client.url)
+        if not has_member_token:
+            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch)
+            env[TOKEN_VARIABLE] = reply["token"]
         return env
 
     async def require_success(self, job: Job, program: Program, ending: Ending) -> None:
-        """Return if the program has done or split the task. What it has reported counts before its exit code.
+        """Raise unless the program has done or split the task. A reported outcome overrides the exit code.
 
         Raises:
             FailTask: it has failed.
@@ -251,7 +260,7 @@ class ProgramRunner:
             raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 
     async def call(self, method: str, **params: Any) -> Any:
-        """Call a command about a task. This outlasts an outage, in which no outcome could be reported either.
+        """Call a command about a task, and retry for as long as the server is unavailable, busy or full.
 
         Raises:
             TaskInterrupted: the task was deleted, or has another holder.
@@ -262,7 +271,7 @@ class ProgramRunner:
                 return await self.client.call(method, **params)
             except (LimitReached, RateLimited, TimedOut, Unavailable) as error:
                 if isinstance(error, LimitReached) and error.data.get("reason") not in {"disk", "memory"}:
-                    raise  # only a full store is not the fault of the task
+                    raise  # the task itself exceeds a limit, so a retry cannot help
                 if not is_logged:
                     log.warning("%s; trying again", error)
                 is_logged = True
@@ -273,11 +282,10 @@ class ProgramRunner:
 
 def _task_variables(job: Job) -> dict[str, str]:
     """Return the variables by which the program and the agents that it starts know their task and its trace."""
-    return {
-        "CLAUDEBENCH_TASK": job.id,
-        "CLAUDEBENCH_EPOCH": str(job.epoch),
-        **({trace_context.VARIABLE: job.traceparent} if job.traceparent else {}),
-    }
+    variables = {"CLAUDEBENCH_TASK": job.id, "CLAUDEBENCH_EPOCH": str(job.epoch)}
+    if job.traceparent:
+        variables[trace_context.VARIABLE] = job.traceparent
+    return variables
 
 
 def _release_delay_s(job: Job) -> float:

@@ -1,4 +1,4 @@
-"""Lets the number of programs follow the queue."""
+"""Scales a worker's concurrency with the backlog of tasks."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ async def follow_queue(loop: TaskLoop, client: AsyncClient, least: int, most: in
 async def _follow(loop: TaskLoop, client: AsyncClient, least: int, most: int) -> None:
     while True:
         await asyncio.sleep(CHECK_S)
-        with suppress(ClaudeBenchError):  # the loop reports a server that is away
+        with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
             waiting_ms = (await client.call("task.backlog"))["waitingMs"]
             loop.concurrency = choose_concurrency(loop.concurrency, loop.running, waiting_ms, (least, most))
 
 
 def choose_concurrency(current: int, running: int, waiting_ms: int, limits: tuple[int, int]) -> int:
-    """Return one more if all programs are busy and a task has waited since the last check, fewer if some are idle."""
+    """Return the new concurrency: lower if slots are idle, one higher if a task has waited since the last check."""
     least, most = limits
     if running < current:
         return max(running, least)

@@ -26,14 +26,15 @@ if TYPE_CHECKING:
 END_WITHIN_S = 10.0
 NEVER = float("inf")
 CHECK_EVERY_S = 0.2  # where the system does not report the end of orphans
-NOT_FOUND, NOT_EXECUTABLE = 127, 126  # the exit codes of a shell
+NOT_FOUND = 127  # a shell uses the same two exit codes
+NOT_EXECUTABLE = 126
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 IS_LINUX = sys.platform == "linux"
 
 
 class Supervisor:
-    """The program, and the processes that it has started."""
+    """The parent process of a program. It adopts the program's orphans, and ends them when the program ends."""
 
     def __init__(self, command: list[str]) -> None:
         self._end_requests = 0
@@ -61,26 +62,31 @@ class Supervisor:
                 wait_s = max(0.0, kill_at_s - monotonic())
             elif self._status is not None or self._end_requests:
                 _signal_processes(SIGTERM)
-                kill_at_s = monotonic() + (wait_s := END_WITHIN_S)
+                wait_s = END_WITHIN_S
+                kill_at_s = monotonic() + wait_s
             ready, _, _ = select(watched, (), (), wait_s if IS_LINUX else CHECK_EVERY_S)
             if self._wakeups in ready:
                 os.read(self._wakeups, 4096)
-            if worker_pipe in ready:
+            if worker_pipe in ready:  # the worker has ended
                 watched.remove(worker_pipe)
                 kill_at_s = monotonic()
         return os.waitstatus_to_exitcode(self._status or 0)
 
     def _has_processes(self) -> bool:
-        try:
-            while (found := os.waitpid(-1, os.WNOHANG)) != (0, 0):
-                if found[0] == self._pid:
-                    self._status = found[1]
-        except ChildProcessError:
-            return not IS_LINUX and any(_find_processes())
-        return True
+        """Reap the children that have ended, record the program's status, and return whether any process is left."""
+        while True:
+            try:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:  # no child is left; only on Linux are orphans our children too
+                return not IS_LINUX and any(_find_processes())
+            if pid == 0:  # the remaining children are still running
+                return True
+            if pid == self._pid:
+                self._status = status
 
 
 def _start(command: list[str]) -> int:
+    """Fork and execute a command with default signal handling, and return its process id."""
     if pid := os.fork():
         return pid
     _set_process_option(PR_SET_PDEATHSIG, SIGKILL)
@@ -119,21 +125,23 @@ def _find_processes() -> Iterator[int]:
         if name.isdigit():
             try:
                 with open(f"/proc/{name}/stat", "rb") as file:  # noqa: PTH123 - see above
+                    # The format is `pid (name) state parent ...`, and the name can contain any character.
                     parent = int(file.read().rpartition(b")")[2].split()[1])
             except OSError:
                 continue
             children.setdefault(parent, []).append(int(name))
-    found = [os.getpid()]
-    for pid in found:
-        found += children.get(pid, ())
-    yield from found[1:]
+    family = [os.getpid()]
+    for pid in family:  # a breadth-first search: the list grows during the loop
+        family += children.get(pid, ())
+    yield from family[1:]
 
 
 def _find_group_members() -> Iterator[int]:
     import subprocess  # noqa: PLC0415 - Linux does not need it
 
     listed = subprocess.run(("/bin/ps", "-axo", "pid=,pgid="), capture_output=True, check=False, start_new_session=True)
-    for pid, group in (map(int, line.split()) for line in listed.stdout.splitlines()):
+    for line in listed.stdout.splitlines():
+        pid, group = map(int, line.split())
         if group == os.getpgrp() and pid != os.getpid():
             yield pid
 
@@ -141,8 +149,10 @@ def _find_group_members() -> Iterator[int]:
 def main(arguments: list[str]) -> int:
     """Run the program and return its exit code."""
     signal(SIGINT, SIG_IGN)
-    if signal(SIGHUP, lambda *_: None) is SIG_IGN:  # the program gets the default in place of a handler
-        signal(SIGHUP, SIG_IGN)  # but it inherits this from `nohup`
+    # Survive SIGHUP with a handler, which the program does not inherit. Under `nohup`, it should inherit SIG_IGN.
+    previous_handler = signal(SIGHUP, lambda *_: None)
+    if previous_handler is SIG_IGN:
+        signal(SIGHUP, SIG_IGN)
     code = Supervisor(arguments[1:]).run(int(arguments[0]))
     return code if code >= 0 else 128 - code
 

@@ -1,4 +1,4 @@
-"""Runs the check or the set-up. Both can run code that an agent wrote."""
+"""Runs the check or the setup. Both can run code that an agent wrote."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 COLOUR = re.compile(rb"\x1b\[[\d;]*[mK]")
-NOT_FOUND = 127
+NOT_FOUND = 127  # the shell's exit code for an unknown command
 NOT_FOUND_HINT = (
     "a command was not found. A worktree has none of the ignored files of your checkout, such as .venv or "
     "node_modules; create them with --setup"
@@ -25,10 +25,10 @@ NOT_FOUND_HINT = (
 
 
 class SetupFailed(Exception):
-    """The set-up failed in a worktree that has no change. `output` is the end of what it printed."""
+    """The setup failed in a worktree that has no change. `output` is the end of what it printed."""
 
     def __init__(self, command: str, output: str) -> None:
-        super().__init__(f"the set-up `{command}` failed")
+        super().__init__(f"the setup `{command}` failed")
         self.command = command
         self.output = output
 
@@ -37,11 +37,11 @@ async def run_shell(
     command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it."""
-    end = bytearray()
+    output_tail = bytearray()
     began_s = monotonic()
 
     def add(output: bytes) -> None:
-        end[:] = COLOUR.sub(b"", end + output)[-CHECK_BYTES_MAX:]
+        output_tail[:] = COLOUR.sub(b"", output_tail + output)[-CHECK_BYTES_MAX:]
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
@@ -55,12 +55,15 @@ async def run_shell(
         add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
-    output = fit(end.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
+    output = fit(output_tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
     return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output)
 
 
 def reserve_port(preferred: int) -> socket.socket:
-    """Return a UDP socket whose port is free for TCP. While it is open, no other worktree gets this port."""
+    """Reserve a free TCP port, if possible the preferred one, until the returned socket is closed.
+
+    The socket binds the UDP port with the same number. That excludes other worktrees, and leaves the TCP port usable.
+    """
     reservation = socket.socket(type=socket.SOCK_DGRAM)
     while True:
         try:
@@ -71,4 +74,4 @@ def reserve_port(preferred: int) -> socket.socket:
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 raise
-            preferred = 0
+            preferred = 0  # let the system choose

@@ -32,7 +32,7 @@ class Checkout(NamedTuple):
         subdirectory: where the worker was started, relative to `top`.
         branch: the branch that is checked out, or ''.
         changes: the number of files with uncommitted changes.
-        filters: options with which git runs the user's filters here, and so never a script of a worktree.
+        filters: git options that run the user's filters from this checkout, so that no worktree's script runs.
         committed_caches: names such as `node_modules` that the repository has committed.
     """
 
@@ -47,8 +47,10 @@ class Checkout(NamedTuple):
     committed_caches: frozenset[str]
 
     def is_cache(self, name: str) -> bool:
-        """Return whether a path has the name of a cache, or lies in one."""
-        return bool(BYTECODE.search(name) or set(CACHES.findall(name)) - self.committed_caches)
+        """Return whether a path is or lies in a known cache, such as `node_modules`, that is not committed."""
+        if BYTECODE.search(name):
+            return True
+        return any(cache not in self.committed_caches for cache in CACHES.findall(name))
 
     async def included_files(self) -> list[str]:
         """Return the ignored files that `.worktreeinclude` names."""
@@ -56,34 +58,67 @@ class Checkout(NamedTuple):
             return []
         named = await self.git.run("ls-files", "-z", "--others", "--ignored", f"--exclude-from={INCLUDE_FILE}")
         ignored = await self.git.run("check-ignore", "-z", "--stdin", stdin=os.fsencode(named), codes=(0, 1))
-        return [each for each in ignored.split("\0") if each and not each.endswith("/")]
+        return [path for path in ignored.split("\0") if path and not path.endswith("/")]
 
     def environment_for(self, worktree: Path) -> dict[str, str]:
-        """Return the environment in which each path into this checkout leads into a worktree instead."""
-        tops = [each for each in (self.top, self.main) if not Path.home().resolve().is_relative_to(each)]
+        """Return this process's environment, with each path into the checkout redirected into a worktree."""
+        # A checkout that contains the home directory is skipped, or every tool installed there would be redirected.
+        roots = [root for root in (self.top, self.main) if not Path.home().resolve().is_relative_to(root)]
+        variables = {}
+        for name, value in environment().items():
+            if SETTINGS_VARIABLES.fullmatch(name):
+                variables[name] = value
+            elif name not in {"OLDPWD", "VIRTUAL_ENV", "UV_PROJECT_ENVIRONMENT"}:
+                variables[name] = ":".join(_redirect(entry, roots, worktree) for entry in value.split(":"))
 
-        def redirect(entry: str) -> str:
-            paths = (Path(os.path.normpath(entry)), Path(os.path.realpath(entry))) if entry.startswith("/") else ()
-            inside = [path.relative_to(top) for path in paths for top in tops if path.is_relative_to(top)]
-            return str(worktree / inside[0]) if inside else entry
+        # After `pip install -e .`, a Python outside the checkout imports from it. PYTHONPATH takes precedence.
+        for source in _editable_sources(variables.get("PATH", "")):
+            redirected = _redirect(source, roots, worktree)
+            if redirected != source:
+                python_path = variables.get("PYTHONPATH")
+                variables["PYTHONPATH"] = f"{python_path}:{redirected}" if python_path else redirected
+        variables["PWD"] = str(worktree)
+        return variables
 
-        found = {
-            name: value if SETTINGS_VARIABLES.fullmatch(name) else ":".join(map(redirect, value.split(":")))
-            for name, value in environment().items()
-            if name not in {"OLDPWD", "VIRTUAL_ENV", "UV_PROJECT_ENVIRONMENT"}
-        }
-        # A Python outside of the checkout can still import from it, after `pip install -e .`
-        if sources := [redirect(each) for each in _editable_sources(found.get("PATH", "")) if redirect(each) != each]:
-            found["PYTHONPATH"] = ":".join(filter(None, (found.get("PYTHONPATH"), *sources)))
-        return {**found, "PWD": str(worktree)}
+
+def _redirect(entry: str, roots: list[Path], worktree: Path) -> str:
+    """Map an absolute path below one of `roots` to the same place in a worktree. Return other text unchanged."""
+    if entry.startswith("/"):
+        for path in (Path(os.path.normpath(entry)), Path(os.path.realpath(entry))):
+            for root in roots:
+                if path.is_relative_to(root):
+                    return str(worktree / path.relative_to(root))
+    return entry
 
 
 def _editable_sources(search_path: str) -> list[str]:
+    """Return the source directories of the editable installs (PEP 610) of the `python3` on a search path."""
     python = shutil.which("python3", path=search_path)
-    records = Path(python).parent.parent.glob("lib/python*/site-packages/*.dist-info/direct_url.json") if python else ()
-    texts = [text for each in records if re.search(r'"editable": ?true', text := each.read_text())]
-    projects = [Path(unquote(url)) for text in texts for url in re.findall(r'"file://([^"]+)"', text)]
-    return [str(each / "src" if (each / "src").is_dir() else each) for each in projects]
+    if not python:
+        return []
+    sources = []
+    for record in Path(python).parent.parent.glob("lib/python*/site-packages/*.dist-info/direct_url.json"):
+        text = record.read_text()
+        if re.search(r'"editable": ?true', text):
+            for url_path in re.findall(r'"file://([^"]+)"', text):
+                project = Path(unquote(url_path))
+                sources.append(str(project / "src" if (project / "src").is_dir() else project))
+    return sources
+
+
+async def _filter_options(git: Git) -> tuple[str, ...]:
+    """Return git options that make each configured clean or smudge filter run in the directory of `git`."""
+    settings = await git.run("config", "-z", "--get-regexp", r"^filter\..*\.(clean|smudge|process)$", codes=(0, 1))
+    commands = {}
+    for setting in settings.split("\0"):
+        key, _, command = setting.partition("\n")
+        commands[key] = command  # the last value of a key wins
+    directory = shlex.quote(str(git.directory)).replace("%", "%%")
+    options = []
+    for key, command in commands.items():
+        if command and not command.startswith("git-lfs "):  # Git LFS looks for the file in its working directory
+            options += ["-c", f"{key}=cd {directory} && {command}"]
+    return tuple(options)
 
 
 async def open_checkout(directory: Path) -> Checkout:
@@ -96,8 +131,8 @@ async def open_checkout(directory: Path) -> Checkout:
         version = await Git(Path("/")).run("version")
         if tuple(map(int, re.findall(r"\d+", version)[:2])) < GIT_VERSION_MIN:
             raise SettingsError(f"worktrees need git 2.38 or newer, and this is {version}; install a newer one")
-        names = ("--path-format=absolute", "--show-toplevel", "--git-common-dir", "--git-dir", "--show-prefix")
-        top, common_dir, own_dir, subdirectory = (await Git(directory).run("rev-parse", *names)).split("\n")
+        queries = ("--path-format=absolute", "--show-toplevel", "--git-common-dir", "--git-dir", "--show-prefix")
+        top, common_dir, git_dir, subdirectory = (await Git(directory).run("rev-parse", *queries)).split("\n")
     except FileNotFoundError:
         raise SettingsError("worktrees need git; install it") from None
     except GitError as error:
@@ -107,23 +142,21 @@ async def open_checkout(directory: Path) -> Checkout:
     git = Git(Path(top))
     if not await git.resolve("HEAD"):
         raise SettingsError("worktrees need a commit to start from, and the repository has none; commit first")
-    # git lists the main checkout first, but for a submodule it lists the directory of its objects
-    main = top if own_dir == common_dir else (await git.run("worktree", "list", "--porcelain", "-z")).split("\0")[0]
-    filters = await git.run("config", "-z", "--get-regexp", r"^filter\..*\.(clean|smudge|process)$", codes=(0, 1))
-    commands = {key: value for key, _, value in (each.partition("\n") for each in filters.split("\0"))}
+    if git_dir == common_dir:  # not a linked worktree; for a submodule, `worktree list` would name its git directory
+        main = top
+    else:
+        worktrees = await git.run("worktree", "list", "--porcelain", "-z")
+        main = worktrees.split("\0")[0].removeprefix("worktree ")  # the main checkout comes first
+    status = await git.run("status", "--porcelain", env={"GIT_OPTIONAL_LOCKS": "0"})
+    tracked_files = await git.run("ls-files", "-z")
     return Checkout(
         top=Path(top),
-        main=Path(main.removeprefix("worktree ")),
+        main=Path(main),
         common_dir=Path(common_dir),
         subdirectory=subdirectory,
         git=git,
         branch=await git.run("branch", "--show-current"),
-        changes=len((await git.run("status", "--porcelain", env={"GIT_OPTIONAL_LOCKS": "0"})).splitlines()),
-        filters=tuple(
-            option
-            for key, command in commands.items()
-            if command and not command.startswith("git-lfs ")  # which looks at the file in the working directory
-            for option in ("-c", f"{key}=cd {shlex.quote(top).replace('%', '%%')} && {command}")
-        ),
-        committed_caches=frozenset(CACHES.findall((await git.run("ls-files", "-z")).replace("\0", "/"))),
+        changes=len(status.splitlines()),
+        filters=await _filter_options(git),
+        committed_caches=frozenset(CACHES.findall(tracked_files.replace("\0", "/"))),
     )

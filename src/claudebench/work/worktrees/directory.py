@@ -1,4 +1,4 @@
-"""The directory of a worktree: its files, its set-up, and who made which file.
+"""The directory of a worktree: its files, its setup, and who made which file.
 
 An agent can change everything in it. So git is never left to find the repository from there, runs only plumbing that
 enters no nested repository, and `attach` rewrites the worktree's files in `.git` before each use.
@@ -25,6 +25,7 @@ from uuid import uuid4
 import msgspec
 
 from claudebench.work.git import Git
+from claudebench.work.model import RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
-SUBMODULE = "160000"
+SUBMODULE = "160000"  # git's file mode for a submodule
 DIGEST_BYTES_MAX = 4_000_000
 CACHE_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 MANIFESTS = re.compile(
@@ -44,45 +45,80 @@ MANIFESTS = re.compile(
     r"|pnpm-workspace\.yaml|Cargo\.toml|go\.(mod|sum)|pom\.xml|[^/]*\.gradle(\.kts)?|mix\.exs|Makefile|[jJ]ustfile"
     r"|CMakeLists\.txt|\.(gitmodules|npmrc|python-version|tool-versions))$"
 )
+"""Files that declare dependencies. The setup runs again when one of them changes."""
 UNFINISHED = ("rebase-merge", "rebase-apply", "sequencer", "MERGE_*", "*_HEAD", "AUTO_MERGE", "BISECT_*", "refs/bisect")
+"""Git's state files for an unfinished rebase, merge, cherry-pick or bisection."""
 ERASER = ThreadPoolExecutor(1)
-"""Deletes files while the worker goes on. A disk that discards freed blocks can need a minute for a large worktree."""
+"""Deletes files in the background. A disk that discards freed blocks can need a minute for a large worktree."""
 
 
-class WorktreeRecord(msgspec.Struct):
-    """What is known about a worktree after a kill.
+class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files": "made", "state": "memory"}):
+    """The state of a worktree on disk, from which a later attempt continues after a crash.
 
     Args:
         created_at: when its task was created.
+        base: the landed commit that the work is on top of; '' if the worktree does not exist.
         moving_to: the commit whose files are being written.
-        setup: a digest of all that the last set-up depended on; '' if it has not succeeded.
-        own: during the set-up, the files that the task had made before.
-        made: the files that the set-up made or changed, with their stamps.
+        setup: a digest of the last setup's inputs; '' if it has not succeeded.
+        task_files: while the setup runs, the files that the task had changed before. Otherwise None.
+        setup_files: the files that the setup created or changed, each with its stamp and digest.
         included: the files that were copied from the user's checkout.
+        conflicts: the files that had a conflict, and may still have markers.
+        port: the value of `PORT` for the worktree's programs.
     """
 
     created_at: str = ""
     base: str = ""
     moving_to: str = ""
     setup: str = ""
-    own: list[str] | None = None
-    made: dict[str, str] = {}
+    task_files: list[str] | None = None
+    setup_files: dict[str, str] = {}
     included: list[str] = []
     conflicts: list[str] = []
     port: int = 0
-    memory: dict[str, Any] = {}
+    state: RoundState = msgspec.field(default_factory=RoundState)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is neither a worktree nor any state that a later attempt needs."""
+        return not self.base and self.state == RoundState()
 
 
 class ListedFile(NamedTuple):
-    """A line of `git ls-files -v --stage`. The tag is `?` if untracked, `C` if changed, `M` if in conflict."""
+    """A line of `git ls-files -v --stage`. `entry` has the mode, object id and stage of a tracked file."""
 
     tag: str
     entry: str
     path: str
 
+    @property
+    def is_untracked(self) -> bool:
+        """Whether the index lacks the file."""
+        return self.tag == "?"
+
+    @property
+    def is_ordinary(self) -> bool:
+        """Whether it is an index entry without a flag or a conflict."""
+        return self.tag == "H"
+
+    @property
+    def is_unmerged(self) -> bool:
+        """Whether git has recorded a conflict in it."""
+        return self.tag == "M"
+
+    @property
+    def is_skipped(self) -> bool:
+        """Whether it has the skip-worktree flag, as in a sparse checkout."""
+        return self.tag in {"S", "s"}
+
+    @property
+    def hides_changes(self) -> bool:
+        """Whether it has the skip-worktree or the assume-unchanged flag."""
+        return self.is_skipped or self.tag == "h"
+
 
 class WorktreeDirectory:
-    """A worktree whose `lock` this process holds. Without a branch, its HEAD is detached."""
+    """The files and git metadata of a worktree whose `lock` this process holds. Without a branch, HEAD is detached."""
 
     def __init__(self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord) -> None:
         self.checkout = checkout
@@ -96,11 +132,12 @@ class WorktreeDirectory:
         self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
 
     def save(self, **fields: Any) -> None:
-        """Change the record in one step."""
+        """Change fields of the record, and replace its file atomically."""
         self.record = msgspec.structs.replace(self.record, **fields)
         file = self.checkout.common_dir / RECORDS / f"{self.path.name}.json"
-        file.with_suffix(".new").write_text(json.dumps(msgspec.structs.asdict(self.record)))  # names need not be UTF-8
-        file.with_suffix(".new").replace(file)
+        temporary = file.with_suffix(".new")
+        temporary.write_text(json.dumps(msgspec.to_builtins(self.record)))  # `json` accepts paths that are not UTF-8
+        temporary.replace(file)
 
     def attach(self) -> None:
         """Create or repair the links between worktree and repository (gitrepository-layout), and remove stale locks."""
@@ -109,20 +146,18 @@ class WorktreeDirectory:
                 folder.unlink()
             folder.mkdir(parents=True, exist_ok=True)
         branch_lock = self.checkout.common_dir / "refs" / "heads" / f"{self.branch}.lock"
-        for each in (*self.git_dir.glob("*.lock"), self.git_dir / "config.worktree", branch_lock):
-            erase(each)
+        for leftover in (*self.git_dir.glob("*.lock"), self.git_dir / "config.worktree", branch_lock):
+            erase(leftover)
         if not (self.git_dir / "HEAD").exists():
             (self.git_dir / "reftable").mkdir(exist_ok=True)  # needed if the repository has this format
             (self.git_dir / "HEAD").write_text(f"ref: refs/heads/{self.branch or 'claudebench/check'}\n")
-        link = self.path / ".git"
-        files = {self.git_dir / "commondir": "../..", link: f"gitdir: {self.git_dir}", self.git_dir / "gitdir": link}
-        for file, line in files.items():
-            if file.is_symlink() or not (file.is_dir() or read_small(file) == os.fsencode(f"{line}\n")):
-                erase(file)
-                file.write_bytes(os.fsencode(f"{line}\n"))
+        dot_git = self.path / ".git"
+        _repair_pointer(self.git_dir / "commondir", "../..")
+        _repair_pointer(dot_git, f"gitdir: {self.git_dir}")
+        _repair_pointer(self.git_dir / "gitdir", str(dot_git))
 
     async def move_to(self, commit: str, **fields: Any) -> None:
-        """Make the tracked files and HEAD those of a commit. `fields` are recorded in the same step."""
+        """Reset the tracked files and HEAD to a commit. `fields` are saved in the record before the reset begins."""
         self.save(moving_to=commit, **fields)
         self.attach()
         await self.git.run("read-tree", "--reset", "-u", commit)
@@ -136,21 +171,29 @@ class WorktreeDirectory:
             await self.git.run("symbolic-ref", "HEAD", f"refs/heads/{self.branch}")
         else:
             await self.git.run("update-ref", "--no-deref", "HEAD", commit)
-        for each in [found for pattern in UNFINISHED for found in self.git_dir.glob(pattern)]:
-            erase(each)
+        for pattern in UNFINISHED:
+            for state_file in list(self.git_dir.glob(pattern)):
+                erase(state_file)
 
     async def list_files(self, *options: str) -> list[ListedFile]:
-        """Return the files that `ls-files` lists with these options, and those with special entries in the index."""
-        listed = await self.git.run("ls-files", "-z", "-v", "--stage", "--cached", "--others", *options)
-        lines = [each for each in listed.split("\0") if each and not each.startswith(("H 10", "H 12"))]
-        return [
-            ListedFile("?", "", each[2:]) if each[0] == "?" else ListedFile(each[0], *each[2:].split("\t", 1))
-            for each in lines
-        ]
+        """Return untracked files, submodules, flagged or unmerged files, and what the `ls-files` options add."""
+        output = await self.git.run("ls-files", "-z", "-v", "--stage", "--cached", "--others", *options)
+        files = []
+        for line in output.split("\0"):
+            if not line or line.startswith(("H 10", "H 12")):  # the ordinary entry of a file or a symbolic link
+                continue
+            tag, _, rest = line.partition(" ")
+            if tag == "?":
+                files.append(ListedFile(tag, entry="", path=rest))
+            else:
+                entry, path = rest.split("\t", 1)
+                files.append(ListedFile(tag, entry, path))
+        return files
 
     def walk(self, name: str) -> Iterator[str]:
-        """Yield a name and all below it, but nothing within a cache."""
-        path = self.path / (name := name.rstrip("/"))
+        """Yield a relative path and all paths below it, without entering caches or symbolic links."""
+        name = name.rstrip("/")
+        path = self.path / name
         yield name
         if path.is_dir() and not path.is_symlink() and not self.is_cache(name):
             for child in sorted(path.iterdir()):
@@ -158,80 +201,111 @@ class WorktreeDirectory:
 
     def is_behind_link(self, name: str) -> bool:
         """Return whether a directory above a file is a symbolic link, which can lead out of the worktree."""
-        return any((self.path / each).is_symlink() for each in Path(name).parents)
+        return any((self.path / parent).is_symlink() for parent in Path(name).parents)
 
     def is_cache(self, name: str) -> bool:
-        """Return whether tools can make this file or directory again."""
-        return self.checkout.is_cache(name) or any(os.path.lexists(self.path / name / each) for each in CACHE_MARKERS)
+        """Return whether a path is a cache that tools can recreate, judging by its name or by a marker file in it."""
+        if self.checkout.is_cache(name):
+            return True
+        return any(os.path.lexists(self.path / name / marker) for marker in CACHE_MARKERS)
 
     def is_from_setup(self, name: str) -> bool:
-        """Return whether a file is as the set-up left it."""
-        stamp, _, digest = self.record.made.get(name, "").partition(" ")
-        return stamp == _stamp(self.path / name) or (bool(digest) and digest == _digest(self.path / name))
+        """Return whether the setup wrote a file, and it has not changed since."""
+        stamp, _, digest = self.record.setup_files.get(name, "").partition(" ")
+        if stamp == _stamp(self.path / name):
+            return True
+        return bool(digest) and digest == _digest(self.path / name)
 
     async def list_uncommitted(self) -> list[str]:
-        """Return what no commit has, also ignored files. A new directory and a submodule have one name each."""
-        return list(dict.fromkeys(each.path for each in await self.list_files("--modified", "--directory")))
+        """Return the modified, untracked and ignored paths. A new directory or a submodule is a single path."""
+        files = await self.list_files("--modified", "--directory")
+        return list(dict.fromkeys(file.path for file in files))
 
-    async def describe_setup(self, command: str, commit: str, included: list[str]) -> str:
-        """Return a digest of the command, the included files, and the manifests and named files of a commit."""
-        words = {each.removeprefix("./") for each in re.findall(r"[^\s'\";&|<>()=]+", command)}
-        lines = (await self.checkout.git.run("ls-tree", "-r", "-z", commit)).split("\0") if command else ()
-        files = [
-            line
-            for line in lines
-            if (name := line.partition("\t")[2]) in words or line.startswith(SUBMODULE) or MANIFESTS.search(name)
-        ]
-        stamps = [(each, _stamp((self.checkout.top / each).resolve())) for each in included]
-        return hashlib.sha256(ascii((command, files, stamps)).encode()).hexdigest()
+    async def setup_digest(self, command: str, commit: str, included: list[str]) -> str:
+        """Return a digest of the setup's inputs. The setup must run again when it changes.
+
+        It covers the command, the included files, and the commit's manifests, submodules and files named in `command`.
+        """
+        tree_entries = []
+        if command:
+            words = {word.removeprefix("./") for word in re.findall(r"[^\s'\";&|<>()=]+", command)}
+            tree = await self.checkout.git.run("ls-tree", "-r", "-z", commit)
+            for entry in tree.split("\0"):
+                _, _, path = entry.partition("\t")
+                if path in words or entry.startswith(SUBMODULE) or MANIFESTS.search(path):
+                    tree_entries.append(entry)
+        stamps = [(path, _stamp((self.checkout.top / path).resolve())) for path in included]
+        return hashlib.sha256(ascii((command, tree_entries, stamps)).encode()).hexdigest()
 
     async def set_up(
-        self, project: Project, setup: str, included: list[str], own: list[str], on_output: Callable[[bytes], None]
+        self,
+        project: Project,
+        digest: str,
+        included: list[str],
+        task_files: list[str],
+        on_output: Callable[[bytes], None],
     ) -> None:
-        """Copy the included files and run the set-up. Record what they made: all uncommitted files except `own`.
+        """Copy the included files and run the setup. Record all uncommitted files except `task_files` as its output.
 
         Raises:
             SetupFailed: the command failed.
         """
-        secrets = {*self.record.included, *(each for each in included if not self.checkout.is_cache(each))}
-        self.save(setup="", own=own, included=sorted(secrets))
-        await asyncio.to_thread(self._copy, included)
+        possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
+        possible_secrets.update(self.record.included)
+        self.save(setup="", task_files=task_files, included=sorted(possible_secrets))
+        await asyncio.to_thread(self._copy_from_checkout, included)
         result = None
         if project.setup:
             result = await run_shell(project.setup, self.environment, project.timeout_s, self.lock, on_output)
             self.attach()
         names = await self.list_uncommitted() if result or included else []
-        made = await asyncio.to_thread(self._describe, names, set(own))
+        setup_files = await asyncio.to_thread(self._stamp_files, names, set(task_files))
         if result and result.state == "failed":
-            self.save(own=None, made=made)
+            self.save(task_files=None, setup_files=setup_files)
             raise SetupFailed(project.setup, result.output)
-        self.save(setup=setup, own=None, made=made)
+        self.save(setup=digest, task_files=None, setup_files=setup_files)
 
-    def _copy(self, names: list[str]) -> None:
+    def _copy_from_checkout(self, names: list[str]) -> None:
+        """Copy files from the user's checkout. Never overwrite the task's work, or write through a symbolic link."""
+        task_files = self.record.task_files or []
         for name in names:
             source = self.checkout.top / name
             copy = self.path / name
-            if not (self.is_behind_link(name) or name in (self.record.own or ()) or copy.is_dir()):
-                with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
-                    copy.parent.mkdir(parents=True, exist_ok=True)
-                    erase(copy)
-                    shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
+            if self.is_behind_link(name) or name in task_files or copy.is_dir():
+                continue
+            with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
+                copy.parent.mkdir(parents=True, exist_ok=True)
+                erase(copy)
+                shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
 
-    def _describe(self, names: list[str], own: set[str]) -> dict[str, str]:
-        found = [each for name in names for each in self.walk(name) if each not in own]
-        kept = [each for each in found if not BYTECODE.search(each)]
-        return {each: f"{_stamp(self.path / each)} {_digest(self.path / each)}" for each in kept}
+    def _stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
+        """Return the stamp and digest of each path at or below `names`, except bytecode and `excluded`."""
+        stamps = {}
+        for name in names:
+            for path in self.walk(name):
+                if path not in excluded and not BYTECODE.search(path):
+                    stamps[path] = f"{_stamp(self.path / path)} {_digest(self.path / path)}"
+        return stamps
 
     async def delete(self) -> None:
-        """Delete the worktree. A kill leaves all of its files or none, because missing files would be a change."""
+        """Delete the worktree. It is renamed first, because a half-deleted one would look like the task's change."""
         await asyncio.wrap_future(ERASER.submit(lambda: None))  # wait for earlier deletions, or they would pile up
         with suppress(FileNotFoundError):
             self.path.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
-        for each in (self.git_dir / "gitdir", self.git_dir):  # git skips a worktree without the first
-            erase(each)
-        self.save(setup="", own=None, made={}, included=[], moving_to="")
-        for each in self.path.parent.glob(".deleted-*"):  # also those of a killed worker
-            ERASER.submit(erase, each)
+        erase(self.git_dir / "gitdir")  # first, because git ignores a worktree without this file
+        erase(self.git_dir)
+        self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="")
+        for renamed in self.path.parent.glob(".deleted-*"):  # including those that a killed worker has left
+            ERASER.submit(erase, renamed)
+
+
+def _repair_pointer(file: Path, line: str) -> None:
+    """Make a file contain exactly this line. A directory in its place stays, because it may be a repository."""
+    content = os.fsencode(f"{line}\n")
+    if not file.is_symlink() and (file.is_dir() or read_small(file) == content):
+        return
+    erase(file)
+    file.write_bytes(content)
 
 
 def erase(path: Path) -> None:
@@ -249,6 +323,7 @@ def erase(path: Path) -> None:
 
 
 def _stamp(path: Path) -> str:
+    """Return a value that changes whenever a file changes, without reading the file."""
     try:
         status = path.lstat()
     except OSError:
@@ -259,10 +334,13 @@ def _stamp(path: Path) -> str:
 def read_small(path: Path) -> bytes | None:
     """Return the content of a regular file of at most 4 MB, or None."""
     with suppress(OSError):
-        if S_ISREG((status := path.lstat()).st_mode) and status.st_size <= DIGEST_BYTES_MAX:
+        status = path.lstat()
+        if S_ISREG(status.st_mode) and status.st_size <= DIGEST_BYTES_MAX:
             return path.read_bytes()
     return None
 
 
 def _digest(path: Path) -> str:
-    return "" if (content := read_small(path)) is None else hashlib.sha256(content).hexdigest()[:32]
+    """Return a hash of a small regular file, or '' for anything else."""
+    content = read_small(path)
+    return "" if content is None else hashlib.sha256(content).hexdigest()[:32]

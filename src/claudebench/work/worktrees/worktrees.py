@@ -14,11 +14,13 @@ import os
 import re
 from contextlib import asynccontextmanager, suppress
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
 
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import GitError
-from claudebench.work.model import LANDED, CheckResult, Snapshot
+from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
 from claudebench.work.worktrees.check import SetupFailed, reserve_port, run_shell
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
@@ -40,14 +42,25 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
-MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
+CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
-"""During a rebase or a bisection, one of these names the work, of which the files have only a part."""
+"""During a rebase or a bisection, one of these files names the commit at which it started."""
+
+
+class StagedChange(NamedTuple):
+    """One file in the raw output of `git diff-index`. `status` is `D` if the file is deleted."""
+
+    old_mode: str
+    new_mode: str
+    old_object: str
+    new_object: str
+    status: str
 
 
 class Worktree:
-    """The worktree of a task. `directory` corresponds to the one in which the worker was started.
+    """The worktree of a task, in which its agent runs.
 
+    `state` records the task's rounds; call `save_state` after changing it.
     `lock` is a file descriptor. While it is open, no other program of the task starts.
     """
 
@@ -60,8 +73,8 @@ class Worktree:
         self.branch = files.branch
         self.lock = files.lock
         self.is_new = not files.record.base
-        self.memory = files.record.memory
-        self._submodules: list[str] = []
+        self.state = files.record.state
+        self._changed_submodules: list[str] = []
 
     @property
     def base(self) -> str:
@@ -70,19 +83,20 @@ class Worktree:
 
     @property
     def directory(self) -> Path:
-        """Where the program runs."""
-        wanted = self.path / self._files.checkout.subdirectory
-        return wanted if wanted.is_dir() and wanted.resolve().is_relative_to(self.path.resolve()) else self.path
+        """Where the program runs: the subdirectory in which the worker was started, if the worktree has it."""
+        subdirectory = self.path / self._files.checkout.subdirectory
+        if subdirectory.is_dir() and subdirectory.resolve().is_relative_to(self.path.resolve()):
+            return subdirectory
+        return self.path
 
     @property
     def environment(self) -> dict[str, str]:
         """The complete environment of the program. `PORT` is a free port."""
         return {**self._files.environment, "PWD": str(self.directory)}
 
-    def remember(self, **fields: Any) -> None:
-        """Add fields to `memory`, which lasts until `remove`."""
-        self.memory.update(fields)
-        self._files.save(memory=self.memory)
+    def save_state(self) -> None:
+        """Write `state` to disk, where it stays until `remove`."""
+        self._files.save(state=self.state)
 
     async def open(self, start: str) -> None:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
@@ -90,17 +104,18 @@ class Worktree:
             await self._files.move_to(start, base=start)
             await self._set_up(start, start)
         else:
-            await self._set_up(*await self._save_work())
+            snapshot = await self._save_work()
+            await self._set_up(snapshot.base, snapshot.commit)
 
     async def snapshot(self) -> Snapshot:
-        """Commit all that the agent left, except caches, nested repositories and files of the set-up.
+        """Commit all that the agent left, except caches, nested repositories and files of the setup.
 
         Raises:
             FailTask: the agent added or moved a submodule, whose commit may exist only in this worktree.
         """
         snapshot = await self._save_work()
-        if self._submodules:
-            name = self._submodules[0]
+        if self._changed_submodules:
+            name = self._changed_submodules[0]
             raise FailTask(f"a change of the submodule {name} cannot land; commit it by hand from {self.path}")
         return snapshot
 
@@ -111,155 +126,223 @@ class Worktree:
         if base == tip:
             return []
         tree, conflicts = await files.checkout.git.merge(base, work, tip)
-        # If the tip is older, `base` must not stay below the work: the difference between them would land as a revert
-        parents = [tip] if await self._git.is_ahead(base, tip) else [work, tip]
+        # After a reset of the landing branch, `base` must not stay an ancestor: the difference would land as a revert.
+        was_reset = await self._git.is_ahead(base, tip)
+        parents = [tip] if was_reset else [work, tip]
         if conflicts and work not in parents:
-            await self._keep(work)
+            await self._back_up(work)
         commit = tip if work == base else await self._git.commit(tree, f"Merge {LANDED}", *parents)
-        changed = (await self._git.run("ls-files", "-z", "--modified")).split("\0")
-        setup = "" if any(map(files.is_from_setup, changed)) else files.record.setup  # the move restores such a file
-        await files.move_to(commit, base=tip, setup=setup, conflicts=sorted({*conflicts, *await self.unresolved()}))
+
+        # The move resets tracked files. If the setup has modified one, it must run again.
+        modified = await self._git.run("ls-files", "-z", "--modified")
+        undoes_setup = any(files.is_from_setup(path) for path in modified.split("\0"))
+        setup_digest = "" if undoes_setup else files.record.setup
+        all_conflicts = sorted({*conflicts, *await self.unresolved()})
+        await files.move_to(commit, base=tip, setup=setup_digest, conflicts=all_conflicts)
         await self._set_up(tip, commit)
         return conflicts
 
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
-        return [each for each in self._files.record.conflicts if MARKER.search(read_small(self.path / each) or b"")]
+        conflicts = self._files.record.conflicts
+        return [path for path in conflicts if CONFLICT_MARKER.search(read_small(self.path / path) or b"")]
 
     async def remove(self) -> list[str]:
-        """Delete worktree and branch, unless the task made files that no commit has. Return their names."""
+        """Delete the worktree and its branch. If that would lose uncommitted work, return its paths instead."""
         files = self._files
         files.attach()
-        names = await files.list_uncommitted()
-        kept = await asyncio.to_thread(lambda: [each for each in names if self._files_of_task([each])])
-        if (self.path / ".git").is_dir():
-            kept.append(".git/")
-        if kept:
-            return kept
+        uncommitted = await files.list_uncommitted()
+        leftovers = await asyncio.to_thread(lambda: [name for name in uncommitted if self._task_files_in(name)])
+        if (self.path / ".git").is_dir():  # the agent has created a repository of its own
+            leftovers.append(".git/")
+        if leftovers:
+            return leftovers
         await files.delete()
         await files.checkout.git.run("update-ref", "-d", f"refs/heads/{self.branch}")
-        files.save(base="", conflicts=[], memory={})
+        files.save(base="", conflicts=[], state=RoundState())
         return []
 
     async def close(self) -> None:
-        """Commit the work. Remove the worktree if there is none, but keep `memory`, as for the answer to a question."""
-        if self.base:
-            await self._save_work()
-            if await self._git.resolve("HEAD") == self.base and not await self.remove():
-                self._files.save(memory=self.memory)
+        """Commit the work at the end of an attempt. If there is none, remove the worktree."""
+        if not self.base:  # already removed
+            return
+        await self._save_work()
+        if await self._git.resolve("HEAD") == self.base:
+            leftovers = await self.remove()
+            if not leftovers:
+                self.save_state()  # an agent that has asked a question resumes its conversation later
 
-    def _files_of_task(self, names: list[str]) -> list[str]:
+    def _task_files_in(self, name: str) -> list[str]:
+        """Return the files and links at or below a path, except caches and the setup's output."""
         files = self._files
-        found = [each for name in names for each in files.walk(name) if not files.is_cache(each)]
-        plain = [each for each in found if (self.path / each).is_symlink() or (self.path / each).is_file()]
-        return [each for each in plain if not files.is_from_setup(each)]
+        paths = [path for path in files.walk(name) if not files.is_cache(path)]
+        paths = [path for path in paths if (self.path / path).is_symlink() or (self.path / path).is_file()]
+        return [path for path in paths if not files.is_from_setup(path)]
 
     async def _set_up(self, base: str, work: str) -> None:
+        """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
         files = self._files
         included = await files.checkout.included_files()
-        setup = await files.describe_setup(self._project.setup, base, included)
-        if setup == files.record.setup:
+        digest = await files.setup_digest(self._project.setup, base, included)
+        if digest == files.record.setup:
             return
-        own = files.record.own
-        if own is None and (files.record.setup or not self.is_new):
-            changed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work, "--")
-            own = changed.split("\0") + self._files_of_task(await files.list_uncommitted())
+        # List the task's files first, so that they are not mistaken for the setup's output.
+        task_files = files.record.task_files  # already set if the last setup was interrupted
+        may_have_work = files.record.setup or not self.is_new
+        if task_files is None and may_have_work:
+            committed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work, "--")
+            task_files = committed.split("\0")
+            for name in await files.list_uncommitted():
+                task_files += self._task_files_in(name)
         try:
-            await files.set_up(self._project, setup, included, own or [], self._on_output)
+            await files.set_up(self._project, digest, included, task_files or [], self._on_output)
         except SetupFailed:
-            if work == base:  # else the change can be the cause, and only the agent can repair it
+            if work == base:  # otherwise the task's change may be the cause, and only the agent can fix it
                 raise
 
     async def _save_work(self) -> Snapshot:
+        """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in."""
         files = self._files
-        branch = f"refs/heads/{self.branch}"
+        await self._repair_directory()
+        head, branch_tip, merge_head = await asyncio.gather(
+            self._git.resolve("HEAD"), self._git.resolve(f"refs/heads/{self.branch}"), self._git.resolve("MERGE_HEAD")
+        )
+        head = head or branch_tip or self.base
+        if files.record.task_files is not None:  # the setup was interrupted, and no agent has run since
+            return Snapshot(self.base, head)
+        if not (files.git_dir / "index").exists():
+            await self._git.run("read-tree", head)
+
+        parents = [head, merge_head] if merge_head else [head]
+        base = await self._find_base(parents)
+        await self._stage_files(base)
+        has_change = await self._unstage_foreign_files(base)
+        tree, head_tree = await asyncio.gather(self._git.run("write-tree"), self._git.resolve(f"{head}^{{tree}}"))
+        commit = head
+        if tree != head_tree or merge_head:
+            commit = await self._git.commit(tree, "Save the work", *parents)
+
+        # In the middle of a rebase or bisection, the files have only a part of the work. Abort it and start again.
+        if original_head := await self._find_original_head():
+            if commit != head:
+                await self._back_up(commit)
+            await files.move_to(original_head)
+            return await self._save_work()
+
+        has_left_branch = branch_tip and branch_tip != head
+        if has_left_branch and await self._git.is_ahead(branch_tip, commit, self.base):
+            await self._back_up(branch_tip)  # moving the branch would lose its commits
+        await files.set_head(commit)
+        files.save(base=base)
+        return Snapshot(base, commit if has_change else base)
+
+    async def _repair_directory(self) -> None:
+        """Recreate a worktree that was deleted or replaced, finish an interrupted move, and reconnect it to git."""
+        files = self._files
         if not self.path.is_dir() or self.path.is_symlink():
-            commit = files.record.moving_to or await files.checkout.git.resolve(branch) or self.base
+            commit = files.record.moving_to
+            if not commit:
+                commit = await files.checkout.git.resolve(f"refs/heads/{self.branch}") or self.base
             await files.delete()
             await files.move_to(commit)
         elif files.record.moving_to:
             await files.move_to(files.record.moving_to)
         files.attach()
-        head, former, merged = await asyncio.gather(*map(self._git.resolve, ("HEAD", branch, "MERGE_HEAD")))
-        head = head or former or self.base
-        if files.record.own is not None:  # the set-up was interrupted, and no agent has run since
-            return Snapshot(self.base, head)
-        if not (files.git_dir / "index").exists():
-            await self._git.run("read-tree", head)
-        parents = [head, merged] if merged else [head]
-        base = await self._find_base(parents)
-        is_changed = await self._stage(base)
-        tree, committed = await asyncio.gather(self._git.run("write-tree"), self._git.resolve(f"{head}^{{tree}}"))
-        commit = head if tree == committed and not merged else await self._git.commit(tree, "Save the work", *parents)
+
+    async def _find_original_head(self) -> str:
+        """Return the commit at which an unfinished rebase or bisection started, or ''."""
         for name in STARTED_FROM:
-            origin = read_small(files.git_dir / name)
-            if origin and (work := await self._git.resolve(os.fsdecode(origin).strip())):
-                if commit != head:
-                    await self._keep(commit)
-                await files.move_to(work)
-                return await self._save_work()
-        if former not in {"", head} and await self._git.is_ahead(former, commit, self.base):
-            await self._keep(former)  # the agent has left these commits for another branch
-        await files.set_head(commit)
-        files.save(base=base)
-        return Snapshot(base, commit if is_changed else base)
+            if revision := read_small(self._files.git_dir / name):
+                commit = await self._git.resolve(os.fsdecode(revision).strip())
+                if commit:
+                    return commit
+        return ""
 
     async def _find_base(self, parents: list[str]) -> str:
-        """Return the newest landed commit below the work, which an agent changes by a merge, a rebase or a reset."""
+        """Return the newest landed ancestor of `parents`. It changes if the agent merges, rebases or resets."""
         if parents == [self.base]:
             return self.base
-        work = await self._git.commit(f"{parents[0]}^{{tree}}", "Merge", *parents) if parents[1:] else parents[0]
+        work = parents[0]
+        if len(parents) > 1:  # an unfinished merge: a temporary commit joins both histories
+            work = await self._git.commit(f"{work}^{{tree}}", "Merge", *parents)
         landed = await self._git.resolve(f"refs/heads/{LANDED}") or self.base
         return await self._git.run("merge-base", work, self.base, landed, codes=(0, 1)) or self.base
 
-    async def _stage(self, base: str) -> bool:
-        """Do what `git add --all` does, which would run git in nested repositories. Return whether anything differs."""
+    async def _stage_files(self, base: str) -> None:
+        """Stage the agent's files. `git add --all` is not safe, because it would run git in nested repositories."""
         listed = await self._files.list_files("--modified", "--exclude-standard")
-        if conflicts := {each.path for each in listed if each.tag == "M"}:
+        if conflicts := {file.path for file in listed if file.is_unmerged}:
             self._files.save(conflicts=sorted({*conflicts, *self._files.record.conflicts}))
-        # The order is for a file that has become a directory. A sparse checkout deletes nothing.
-        listed = [
-            each
-            for each in sorted(listed, key=lambda each: each.tag == "?")
-            if not each.path.endswith("/") and (each.tag not in "Ss" or (self.path / each.path).exists())
-        ]
-        foreign = self._not_by_agent([each.path for each in listed if each.tag == "?"])
-        linked = {each.path for each in listed if self._files.is_behind_link(each.path)}
-        entries = [f"{each.entry}\t{each.path}" for each in listed if each.tag in "Ssh"]  # this clears their flags
-        await self._update_index("--index-info", entries + [f"0 {'0' * len(base)}\t{each}" for each in linked])
-        names = [each.path for each in listed if each.path not in foreign and each.path not in linked]
-        await self._update_index("--stdin", list(dict.fromkeys(names)))
 
-        fields = (await self._git.run("diff-index", "--cached", "--ignore-submodules=none", "-z", base)).split("\0")
-        changes = {name: line[1:].split() for line, name in zip(fields[::2], fields[1::2], strict=False)}
-        nested = [name for name, (_, mode, *_) in changes.items() if mode == SUBMODULE]
-        self._submodules = [each for each in nested if changes[each][0] == SUBMODULE or ".gitmodules" in changes]
-        foreign = self._not_by_agent([name for name, (*_, status) in changes.items() if status != "D"]) | set(nested)
-        await self._update_index("--index-info", [f"{changes[each][0]} {changes[each][2]}\t{each}" for each in foreign])
+        candidates = []
+        # Tracked files come first: a file that has become a directory must leave the index before its content enters.
+        for file in sorted(listed, key=lambda file: file.is_untracked):
+            is_nested_repository = file.path.endswith("/")
+            is_outside_sparse_checkout = file.is_skipped and not (self.path / file.path).exists()
+            if not is_nested_repository and not is_outside_sparse_checkout:
+                candidates.append(file)
+        foreign = self._foreign_files([file.path for file in candidates if file.is_untracked])
+        behind_links = {file.path for file in candidates if self._files.is_behind_link(file.path)}
+
+        # Writing an entry again clears its flags. An entry with mode 0 removes the path.
+        null_object = "0" * len(base)
+        entries = [f"{file.entry}\t{file.path}" for file in candidates if file.hides_changes]
+        entries += [f"0 {null_object}\t{path}" for path in behind_links]
+        await self._update_index("--index-info", entries)
+        paths = [file.path for file in candidates if file.path not in foreign and file.path not in behind_links]
+        await self._update_index("--stdin", list(dict.fromkeys(paths)))
+
+    async def _unstage_foreign_files(self, base: str) -> bool:
+        """Reset the index entries that must not land to `base`, even if the agent has committed them.
+
+        Also record which submodules the agent has changed. Return whether the index still differs from `base`.
+        """
+        changes = await self._staged_changes(base)
+        repositories = [path for path, change in changes.items() if change.new_mode == SUBMODULE]
+        self._changed_submodules = [
+            path for path in repositories if changes[path].old_mode == SUBMODULE or ".gitmodules" in changes
+        ]
+        foreign = self._foreign_files([path for path, change in changes.items() if change.status != "D"])
+        foreign.update(repositories)
+        old_entries = [f"{changes[path].old_mode} {changes[path].old_object}\t{path}" for path in foreign]
+        await self._update_index("--index-info", old_entries)
         return len(changes) > len(foreign)
 
-    def _not_by_agent(self, names: list[str]) -> set[str]:
-        """Return the files that are not the work of the agent. Included files can be secrets, and never are."""
-        files = self._files
-        included = set(self._files.record.included)
-        marked = tuple(f"{os.path.dirname(each)}/" for each in names if each.endswith(CACHE_MARKERS))  # noqa: PTH120
+    async def _staged_changes(self, base: str) -> dict[str, StagedChange]:
+        """Return the differences between `base` and the index, by path."""
+        output = await self._git.run("diff-index", "--cached", "--ignore-submodules=none", "-z", base)
+        fields = output.split("\0")  # descriptions and paths alternate
         return {
-            each
-            for each in names
-            if each in included or each.startswith(marked) or files.checkout.is_cache(each) or files.is_from_setup(each)
+            path: StagedChange(*description.removeprefix(":").split())
+            for description, path in zip(fields[::2], fields[1::2], strict=False)
         }
 
+    def _foreign_files(self, paths: list[str]) -> set[str]:
+        """Return the paths that are not the agent's work: included files (possibly secrets), caches, setup output."""
+        files = self._files
+        included = set(files.record.included)
+        markers = [path for path in paths if path.endswith(CACHE_MARKERS)]
+        cache_folders = tuple(f"{os.path.dirname(marker)}/" for marker in markers)  # noqa: PTH120
+        foreign = set()
+        for path in paths:
+            is_cache = path.startswith(cache_folders) or files.checkout.is_cache(path)
+            if path in included or is_cache or files.is_from_setup(path):
+                foreign.add(path)
+        return foreign
+
     async def _update_index(self, option: str, lines: list[str]) -> None:
+        """Pass paths (`--stdin`) or index entries (`--index-info`) to `git update-index`."""
         if lines:
             stdin = os.fsencode("\0".join(lines) + "\0")
             await self._git.run("update-index", "--add", "--remove", "--replace", "-z", option, stdin=stdin)
 
-    async def _keep(self, commit: str) -> None:
+    async def _back_up(self, commit: str) -> None:
+        """Create a branch for a commit that would otherwise become unreachable."""
         await self._git.run("update-ref", f"refs/heads/{self.branch}-kept-{commit[:8]}", commit)
 
 
 class Worktrees:
-    """The worktrees of a repository. `prefix` begins the names of those for the tasks of another workspace."""
+    """The worktrees of a repository. Their names start with `prefix` if the tasks belong to another workspace."""
 
     def __init__(self, checkout: Checkout, project: Project, prefix: str = "") -> None:
         self.checkout = checkout
@@ -272,18 +355,18 @@ class Worktrees:
     async def check_out(
         self, task: Mapping[str, Any], start: str, on_output: Callable[[bytes], None] = lambda _: None
     ) -> AsyncIterator[Worktree]:
-        """Yield the worktree of a task. A new one begins at `start`. At the end, it is removed if nothing was made.
+        """Yield a task's worktree. A new one begins at `start`. Afterwards it is removed if it has no work.
 
-        This waits while another program of the task runs on this machine. `on_output` is for the set-up.
+        This waits while another program of the task runs on this machine. `on_output` receives the setup's output.
 
         Raises:
             GitError: the worktree cannot be created.
-            SetupFailed: the set-up failed, and the worktree has no change that could be the cause.
+            SetupFailed: the setup failed, and the worktree has no change that could be the cause.
         """
         for number in count(1):
             name = self._prefix + task["id"] + (f"-{number}" if number > 1 else "")
             async with self._lock(name, f"claudebench/{name}", task["createdAt"]) as files:
-                if not files:
+                if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
                 worktree = Worktree(files, self.project, on_output)
                 try:
@@ -295,19 +378,19 @@ class Worktrees:
                 return
 
     async def run_check(self, commit: str) -> CheckResult:
-        """Run the check on the files of a commit and of its set-up. This waits for other checks of the repository."""
+        """Run the check on a commit, in the check worktree. This waits for other checks of the repository."""
         if not self.project.check:
             return CheckResult("unchecked")
-        async with self._lock("check", "", "") as files:
+        async with self._lock("check", branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self._folder / 'check'} is needed for the check; move it away")
             included = await self.checkout.included_files()
-            setup = await files.describe_setup(self.project.setup, commit, included)
-            if setup != files.record.setup or not await _reuse(files, commit):
-                await files.delete()  # a set-up would leave the packages of another commit installed
+            digest = await files.setup_digest(self.project.setup, commit, included)
+            if digest != files.record.setup or not await _reuse(files, commit):
+                await files.delete()  # a setup would leave the packages of another commit installed
                 await files.move_to(commit, base=commit)
                 try:
-                    await files.set_up(self.project, setup, included, [], lambda _: None)
+                    await files.set_up(self.project, digest, included, task_files=[], on_output=lambda _: None)
                 except SetupFailed as error:
                     return CheckResult("failed", error.command, 0, error.output)
             check = self.project.check
@@ -319,48 +402,54 @@ class Worktrees:
         """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user."""
         self._records.mkdir(exist_ok=True)
         path = self._folder / name
-        file = self._records / f"{name}.json"
+        record_file = self._records / f"{name}.json"
         lock_file = self._records / f"{name}.lock"
         while True:
             with lock_file.open("a") as lock:
-                is_locked = try_to_lock(lock) and os.fstat(lock.fileno()).st_nlink  # a holder can delete the file
+                # The previous holder may have deleted the file, and a lock on a deleted file excludes nobody.
+                is_locked = try_to_lock(lock) and os.fstat(lock.fileno()).st_nlink > 0
                 record = WorktreeRecord(created_at)
                 with suppress(FileNotFoundError):
-                    record = WorktreeRecord(**json.loads(file.read_text()))
+                    record = msgspec.convert(json.loads(record_file.read_text()), WorktreeRecord)
                 if record.created_at != created_at:
                     yield None
                     return
                 if is_locked:
-                    is_taken = not record.base and (
-                        path.exists() or await self.checkout.git.resolve(f"refs/heads/{branch}")
-                    )
+                    belongs_to_user = not record.base and await self._is_name_in_use(path, branch)
                     with reserve_port(record.port) as reservation:
                         record.port = reservation.getsockname()[1]
                         files = WorktreeDirectory(self.checkout, path, branch, lock.fileno(), record)
                         try:
-                            yield None if is_taken else files
+                            yield None if belongs_to_user else files
                         finally:
-                            if not (files.record.base or files.record.memory):
-                                erase(file)
+                            if files.record.is_empty:
+                                erase(record_file)
                                 erase(lock_file)
                             fcntl.flock(lock, fcntl.LOCK_UN)  # git can leave a daemon that has inherited the file
                     return
             await asyncio.sleep(LOCK_CHECK_S)
 
+    async def _is_name_in_use(self, path: Path, branch: str) -> bool:
+        return path.exists() or bool(await self.checkout.git.resolve(f"refs/heads/{branch}"))  # noqa: ASYNC240
+
 
 async def _reuse(files: WorktreeDirectory, commit: str) -> bool:
-    """Undo what the last check did, and move to a commit. Return False if only a new worktree would be right."""
+    """Clean the check worktree and move it to a commit. Return False if it has to be created again instead."""
     if not (files.path / ".git").is_file() or files.path.is_symlink() or files.record.moving_to:
         return False
     files.attach()
     listed = await files.list_files("--directory")
 
     def delete_new_files() -> None:
-        for each in [name for entry in listed for name in files.walk(entry.path)]:
-            if each not in files.record.made:
-                erase(files.path / each)
+        paths = [path for file in listed for path in files.walk(file.path)]
+        for path in paths:
+            if path not in files.record.setup_files:
+                erase(files.path / path)
 
     await asyncio.to_thread(delete_new_files)
     await files.move_to(commit)
-    results = [each for each in files.record.made if not MANIFESTS.search(each)]  # the move restores a lock file
-    return all(each.tag in "?H" for each in listed) and await asyncio.to_thread(all, map(files.is_from_setup, results))
+    if not all(file.is_untracked or file.is_ordinary for file in listed):  # the last check has changed the index
+        return False
+    # The setup's output must be intact. Manifests are exempt, because the move resets a lock file that it rewrote.
+    setup_output = [path for path in files.record.setup_files if not MANIFESTS.search(path)]
+    return await asyncio.to_thread(lambda: all(files.is_from_setup(path) for path in setup_output))

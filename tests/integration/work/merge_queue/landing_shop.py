@@ -13,7 +13,7 @@ from dulwich.repo import Repo
 from tests.integration.repositories import git
 
 from claudebench.machine.project import Project
-from claudebench.work.merge_queue.branch import Landing, LandingBranch
+from claudebench.work.merge_queue.branch import Landing, MergeQueue
 from claudebench.work.model import LANDED, CheckResult, Snapshot
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 
@@ -49,7 +49,7 @@ class Shop:
         self.restart()
 
     def restart(self) -> None:
-        self.branch = LandingBranch(self)  # type: ignore[arg-type]
+        self.branch = MergeQueue(self)  # type: ignore[arg-type]
 
     async def run_check(self, commit: str) -> CheckResult:
         self.checked.append(commit)

@@ -12,8 +12,8 @@ from tests.integration.work.merge_queue.landing_shop import FILES, Shop, edited,
 
 from claudebench.errors import NotFound
 from claudebench.machine.project import Project
-from claudebench.work.merge_queue.branch import LandingBranch
-from claudebench.work.merge_queue.refs import LandingPaused, queue_up
+from claudebench.work.merge_queue.branch import MergeQueue
+from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -54,10 +54,10 @@ async def test_changes_land_as_checked_commits(shop: Shop) -> None:
 
 async def test_the_real_check_and_none(shop: Shop) -> None:
     """The check sees the files of the commit, and without a check a change is recorded as unchecked."""
-    branch = LandingBranch(Worktrees(shop.checkout, Project(target="main", check="! cat red")))
+    branch = MergeQueue(Worktrees(shop.checkout, Project(target="main", check="! cat red")))
     failed = await branch.land(task(1), await shop.snapshot({"red": "boom"}), "")
     assert (failed.state, failed.change.check.output) == ("check failed", "boom")
-    branch = LandingBranch(Worktrees(shop.checkout, Project(target="main")))
+    branch = MergeQueue(Worktrees(shop.checkout, Project(target="main")))
     landed = await branch.land(task(1), await shop.snapshot({"red": "boom"}), "")
     assert landed.change.check.state == (await branch.describe(landed.change.commit)).check.state == "unchecked"
 
@@ -106,7 +106,7 @@ async def test_a_broken_environment_blames_nobody(shop: Shop) -> None:
     assert (await shop.land(2, {"red": ""})).state == "check failed"
     shop.is_broken = True
     for call in (shop.land(2, {"y": "y"}), shop.branch.verify(), shop.branch.merge()):
-        with pytest.raises(LandingPaused, match="`make test` fails on claudebench/landed"):
+        with pytest.raises(MergeQueuePaused, match="`make test` fails on claudebench/landed"):
             await call
     shop.is_broken = False
     assert (await shop.branch.verify()).state == "passed"
@@ -137,7 +137,7 @@ async def test_identity_and_signature(shop: Shop, tmp_path: Path) -> None:
     snapshot = await shop.snapshot({"y": "y"})
     shop.git("config", "commit.gpgSign", "yes")
     shop.git("config", "gpg.program", write_script(tmp_path / "gpg", "read passphrase < /dev/tty || exit 2"))
-    with pytest.raises(LandingPaused, match="cannot be signed"):
+    with pytest.raises(MergeQueuePaused, match="cannot be signed"):
         await shop.branch.verify()
     write_script(tmp_path / "gpg", r"cat > /dev/null; printf '\n[GNUPG:] SIG_CREATED \n' >&2; echo SIGNATURE")
     await shop.branch.land(task(2), snapshot, "")
@@ -148,7 +148,7 @@ async def test_a_stale_lock_and_a_checked_out_branch(shop: Shop) -> None:
     """The lock file of a killed git does not block, and a checkout of the landing branch is never changed."""
     start = await shop.branch.tip()
     shop.during_check.append(lambda: shop.git("switch", "--quiet", LANDED))
-    with pytest.raises(LandingPaused, match="is checked out in"):
+    with pytest.raises(MergeQueuePaused, match="is checked out in"):
         await shop.land(1, {"x": "x"})
     assert shop.git("rev-parse", "HEAD") == start
     shop.git("switch", "--detach")
@@ -187,9 +187,9 @@ async def test_pushes(shop: Shop) -> None:
     assert one.git("rev-parse", LANDED) == two.git("rev-parse", LANDED) == landing.change.commit
     os.unlink(hook)  # noqa: PTH108
     write_script(remote / "hooks/pre-receive", "echo protected branch; exit 1")
-    with pytest.raises(LandingPaused, match="protected branch"):
+    with pytest.raises(MergeQueuePaused, match="protected branch"):
         await two.land(2, {"y": "y"})
     remote.rename(remote.with_name("gone"))
     assert await two.pending() == ["t-1"]
-    with pytest.raises(LandingPaused, match="git can fetch main"):
+    with pytest.raises(MergeQueuePaused, match="git can fetch main"):
         await two.branch.tip()

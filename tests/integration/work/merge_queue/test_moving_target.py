@@ -11,7 +11,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 from tests.integration.work.merge_queue.landing_shop import FILES, Shop, edited, open_clones, open_shop, task
 
 from claudebench.errors import Conflict
-from claudebench.work.merge_queue.refs import LandingPaused
+from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ async def land_three(shop: Shop) -> list[str]:
 
 
 async def resolve_as_told(shop: Shop, files: dict[str, str]) -> None:
-    with pytest.raises(LandingPaused, match=r"main conflicts with claudebench/landed in a\.txt") as paused:
+    with pytest.raises(MergeQueuePaused, match=r"main conflicts with claudebench/landed in a\.txt") as paused:
         await shop.branch.tip()
     for line in paused.value.reason.split("\n")[1:]:
         if "# edit" in line:
@@ -150,7 +150,7 @@ async def test_a_red_target_pauses_until_it_is_fixed(shop: Shop) -> None:
     """The branch never moves to a commit that fails the check."""
     tip = (await shop.land(1, {"x": "x"})).change.commit
     commit_files(shop.path, {"red": ""})
-    with pytest.raises(LandingPaused, match="fails on main with claudebench/landed") as paused:
+    with pytest.raises(MergeQueuePaused, match="fails on main with claudebench/landed") as paused:
         await shop.branch.merge()
     assert paused.value.check
     assert shop.git("rev-parse", LANDED) == tip
@@ -226,7 +226,7 @@ async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
     colleague.git("push", "origin", "main", LANDED)
     alone.git("pull")
     assert await alone.pending() == ["t-1"]
-    with pytest.raises(LandingPaused, match="has commits that origin lacks"):
+    with pytest.raises(MergeQueuePaused, match="has commits that origin lacks"):
         await one.branch.verify()
 
 

@@ -135,7 +135,7 @@ async def test_a_long_limit_costs_the_tasks_nothing(api: AsyncClient, clock: Wal
         await running
 
     assert await read(api, "status", "attempts") == [("completed", 1)] * 3
-    assert worker.events[-1] == "claude goes on"
+    assert worker.events[-1] == "claude continues"
 
 
 async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: WallClock) -> None:
@@ -151,7 +151,7 @@ async def test_another_program_goes_on_with_the_task(api: AsyncClient, clock: Wa
 
     assert worker.runs == [("claude", "t-1"), ("codex", "t-1"), ("codex", "t-2")]
     end = time.strftime("%H:%M", time.localtime(clock.now + HOUR_S))
-    assert worker.events == [f"claude has reached its usage limit, paused until {end}; codex goes on"]
+    assert worker.events == [f"claude has reached its usage limit, paused until {end}; codex continues"]
 
 
 @pytest.mark.parametrize("resets_at", [0, 1e9, 1e15, inf, nan])
@@ -256,7 +256,7 @@ async def test_a_pause_of_the_queue_ends_with_its_cause(api: AsyncClient) -> Non
         await create(api, "0")
         cause.set_result(None)
         await eventually(lambda: worker.runs)
-    assert worker.events == ["main conflicts", "the queue goes on"]
+    assert worker.events == ["main conflicts", "the queue continues"]
 
     await create(api, "0")
     worker = PausingWorker(api, exit_code_in_text)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import shutil
 import socket
@@ -15,7 +16,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
-from claudebench.work.model import LANDED
+from claudebench.work.model import LANDED, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.directory import ERASER, WorktreeDirectory
@@ -93,15 +94,32 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
     assert records(shop) == []
 
 
-async def test_the_memory_outlasts_an_empty_worktree(shop: Path) -> None:
+async def test_a_stored_record_keeps_its_keys(shop: Path) -> None:
+    """A worktree that an earlier version has left continues where it was, also with a path that is not UTF-8."""
+    worktrees = await open_worktrees(shop)
+    async with check_out(worktrees) as worktree:
+        act(worktree, "touch new")
+    (file,) = (path for path in records(shop) if path.suffix == ".json")
+    record = json.loads(file.read_text())
+    assert {"own", "made", "memory"} <= record.keys()
+    record["memory"] = {"agent": "codex", "summary": "", "failures": 2, "feedback": {"files": ["\udcff"]}}
+    file.write_text(json.dumps(record))
+
+    async with check_out(worktrees) as worktree:
+        assert worktree.state == RoundState(agent="codex", summary="", failures=2, feedback={"files": ["\udcff"]})
+        assert worktree.state.is_ready_to_land
+
+
+async def test_the_state_outlasts_an_empty_worktree(shop: Path) -> None:
     """An agent that asked a question before it changed anything can resume its conversation."""
     worktrees = await open_worktrees(shop)
     async with check_out(worktrees) as worktree:
-        worktree.remember(conversation="c-1")
+        worktree.state.conversation = "c-1"
+        worktree.save_state()
     newer = commit_files(shop, {"news": ""})
 
     async with check_out(worktrees) as worktree:
-        assert (worktree.is_new, worktree.base, worktree.memory) == (True, newer, {"conversation": "c-1"})
+        assert (worktree.is_new, worktree.base, worktree.state) == (True, newer, RoundState(conversation="c-1"))
         assert await worktree.remove() == []
     assert records(shop) == []
 
@@ -475,10 +493,10 @@ async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, 
     """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""
     for text in ("touch new; exit 1", "exit 1", "touch new", "touch other; mkdir reports; touch reports/audit.md"):
         await asking.call("task.create", text=text, maxAttempts=1)
-    options = ("--worktree", "--until-empty", "--url", shared.url, "--workspace", asking.path.split("/")[2])
+    options = ("--until-empty", "--url", shared.url, "--workspace", asking.path.split("/")[2])
     home = {"HOME": str(shop.parent), "XDG_CONFIG_HOME": str(shop.parent / "config")}
 
-    done = await run_command(shop, "worker", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)
+    done = await run_command(shop, "work", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)
 
     tasks = [await asking.call("task.get", id=f"t-{number}") for number in range(1, 5)]
     failed, empty, landed, kept = (each["metadata"]["worktree"] for each in tasks)

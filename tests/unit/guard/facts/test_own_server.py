@@ -200,7 +200,7 @@ def test_an_agent_cannot_change_how_the_guard_decides(data_dir: Path, program: s
     ("line", "decision"),
     [
         ("worker -- claude -p {text}", "allow"),
-        ("worker --worktree --timeout 2h codex exec '{text}: {description}'", "allow"),
+        ("worker --timeout 2h codex exec '{text}: {description}'", "allow"),
         ("worker -- rm -rf ~", "deny"),
         ("worker --max 3 sh -c 'rm -rf ~'", "deny"),
         ("--url http://127.0.0.1:7420 worker -- rm -rf ~", "deny"),

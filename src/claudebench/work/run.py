@@ -1,0 +1,289 @@
+"""One run of `claudebench work` or `claudebench worker`: connects the task loop, the programs and the merge queue."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Protocol
+
+import msgspec
+
+from claudebench.amounts import Amount, describe_usage
+from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.machine import project
+from claudebench.work.git import GitError
+from claudebench.work.leased_lock import LeasedLock
+from claudebench.work.merge_queue.branch import MergeQueue
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import LANDED
+from claudebench.work.programs.budgets import WorkerBudgets
+from claudebench.work.programs.pool import ProgramPool
+from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
+from claudebench.work.programs.scaling import follow_queue
+from claudebench.work.review import GROUPS
+from claudebench.work.runner import MergeQueueRunner
+from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
+from claudebench.worker.outcome import log, show_log
+from claudebench.worker.stop_signals import stopped_by_signals
+from claudebench.worker.task_loop import TaskLoop
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.programs.program import Program
+    from claudebench.work.worktrees.checkout import Checkout
+    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.worker.job import Job
+
+LOCK_LEASE_S = 6.0  # how long a crashed machine blocks the merge queue of the others
+STOP_WITHIN_S = 30.0  # how long running tasks may continue after a stop signal
+CANCELLED = {
+    "lost": ("cancelled", "the task was cancelled or has another worker"),
+    "timeout": ("failed", "the time limit of the task was exceeded"),
+    "stopped": ("released", "the worker stops"),
+    None: ("released", "the worker stops"),
+}
+"""The outcome and the reason to display for each `Job.cancel_reason`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkerPlan:
+    """What a worker runs, which tasks it claims, and when it stops.
+
+    Args:
+        agent_names: the names of the programs that are coding agents.
+        worktrees: where tasks run. If None, they run in the working directory, and there is no merge queue.
+        name: the prefix of the worker's instance id.
+        timeout_s: the time limit of one run of a program.
+        budget: the budget of the whole run, such as `10usd`.
+    """
+
+    programs: Sequence[Program]
+    agent_names: Sequence[str] = ()
+    worktrees: Worktrees | None = None
+    name: str = "worker"
+    min_concurrency: int = 1
+    max_concurrency: int = 1
+    roles: Sequence[str] = ()
+    types: Sequence[str] = ()
+    from_members: Sequence[str] = ()
+    timeout_s: float | None = None
+    budget: str | None = None
+    until_empty: bool = False
+
+
+class WorkerReporter(Protocol):
+    """The receiver of a worker's progress. `failures` counts the attempts that failed or did not start."""
+
+    failures: int
+
+    def progress(self, description: str) -> AbstractContextManager[object]:
+        """Show that a slow step runs during the block."""
+
+    def waiting(self, url: str) -> None:
+        """Report that the worker waits for tasks until it is stopped."""
+
+    def show(self) -> AbstractContextManager[object]:
+        """Show the running tasks during the block."""
+
+    def start(self, job: Job) -> None:
+        """Report the start of an attempt."""
+
+    def set_line(self, job: Job, line: str) -> None:
+        """Show a task's latest line of output."""
+
+    def end(self, job: Job, outcome: str, reason: str = "") -> None:
+        """Report the end of an attempt. `outcome` is empty if it has been reported already."""
+
+    def report(self, job: Job, event: str, text: str) -> None:
+        """Report an event of a task, such as a conflict."""
+
+    def announce(self, event: str, text: str, **fields: Any) -> None:
+        """Report an event that belongs to no task, such as a pause."""
+
+
+def choose_project(
+    checkout: Checkout, overrides: Mapping[str, str], propose_commands: Callable[[], tuple[str, str]]
+) -> project.Project:
+    """Return the repository's remembered settings with `overrides` applied, and remember the result.
+
+    On the first run, the current branch becomes the target. Unless a check is passed then, `propose_commands` supplies
+    the setup and the check.
+    """
+    remembered = project.load(checkout.main)
+    if remembered:
+        settings = remembered
+    else:
+        if not checkout.branch or checkout.branch.startswith("claudebench/"):
+            raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
+        settings = project.Project(target=checkout.branch)
+        if "check" not in overrides:
+            setup, check = propose_commands()
+            overrides = {**overrides, "setup": setup, "check": check}
+    settings = msgspec.structs.replace(settings, **overrides)
+    if settings != remembered:
+        project.remember(checkout.main, settings)
+    return settings
+
+
+async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> bool:
+    """Run tasks until a signal stops the worker or, with `until_empty`, until nothing more can run.
+
+    Return whether the run has succeeded. Only a run with `until_empty` can fail.
+    """
+    async with client:
+        programs = _create_program_runner(client, plan, reporter)
+        failure_before_run = await _find_last_failure(client)  # this also fails early if the server is unreachable
+        run_task = programs.run
+        if plan.worktrees:
+            runner = await _start_merge_queue(programs, plan.worktrees, plan.agent_names, reporter)
+            run_task = runner.run
+        loop = TaskLoop(
+            client,
+            f"{plan.name}-{secrets.token_hex(4)}",
+            partial(_run_and_report, run_task, reporter),
+            concurrency=plan.max_concurrency,
+            roles=list(plan.roles),
+            types=list(plan.types),
+            from_members=list(plan.from_members),
+        )
+        loop.is_patient = plan.worktrees is not None
+
+        if not plan.until_empty:
+            reporter.waiting(client.workspace_url)
+        with reporter.show(), stopped_by_signals(loop, STOP_WITHIN_S):
+            show_log()
+            log.setLevel(logging.WARNING)  # the reporter already shows each task
+            scaling = follow_queue(loop, client, plan.min_concurrency, plan.max_concurrency)
+            async with scaling, programs.pool.control(loop):
+                await loop.run(until_empty=plan.until_empty)
+
+        if programs.budgets:
+            usage = await programs.budgets.count()
+            if description := describe_usage(usage):
+                reporter.announce("usage", f"this run: {description}", usage=usage)
+
+        if not plan.until_empty:
+            return True
+        if not plan.worktrees:
+            return not reporter.failures and not programs.pool.reasons
+        if await loop.count_unfinished():
+            return False
+        last_failure = await _find_last_failure(client)
+        return last_failure is None or last_failure == failure_before_run
+
+
+def _create_program_runner(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> ProgramRunner:
+    pool = ProgramPool(plan.programs, client, reporter.announce)
+    budgets = None
+    if plan.worktrees or plan.agent_names:
+        amount = None if plan.budget is None else Amount.parse(plan.budget)
+        resume_command = f"claudebench work --budget {plan.budget}" if plan.until_empty else "claudebench resume"
+        budgets = WorkerBudgets(client, pool, amount, resume_command)
+    return ProgramRunner(
+        pool=pool,
+        client=client,
+        variables={"CLAUDEBENCH_URL": client.url, "CLAUDEBENCH_WORKSPACE": client.workspace},
+        timeout_s=plan.timeout_s,
+        on_line=reporter.set_line,
+        budgets=budgets,
+    )
+
+
+async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:
+    """Return the id and epoch of the failed task that was updated last, if there is one."""
+    page = await client.call("task.list", status="failed", orderBy="updatedAt", limit=1)
+    if not page["tasks"]:
+        return None
+    task = page["tasks"][0]
+    return task["id"], task["epoch"]
+
+
+async def _start_merge_queue(
+    programs: ProgramRunner, worktrees: Worktrees, agent_names: Sequence[str], reporter: WorkerReporter
+) -> MergeQueueRunner:
+    """Create the merge queue, and run the check once before any agent starts. If that fails, it starts paused."""
+    settings = worktrees.project
+    shared_lock = partial(_hold_shared_lock, programs.client) if settings.remote else None
+    merge_queue = MergeQueue(worktrees, shared_lock)
+    runner = MergeQueueRunner(programs, worktrees, merge_queue, reporter.report)
+    try:
+        with reporter.progress(f"running {settings.check or 'git'}"):
+            check = await merge_queue.verify()
+    except MergeQueuePaused as error:
+        runner.pause(error)
+        return runner
+    except GitError as error:
+        raise SettingsError(str(error)) from None
+
+    checked_branch = LANDED if await merge_queue.pending() else settings.target
+    if settings.check:
+        message = f"the check passes on {checked_branch} ({check.seconds:.0f} s)"
+    else:
+        message = "no check: work lands unchecked"
+    if agent_names:
+        verb = "are" if len(agent_names) > 1 else "is"
+        message += f" · {join_names(agent_names)} {verb} guarded"
+    reporter.announce("ready", message)
+    return runner
+
+
+@asynccontextmanager
+async def _hold_shared_lock(client: AsyncClient) -> AsyncIterator[None]:
+    """Hold the server lock that lets one machine at a time check and land a change.
+
+    The lock only avoids wasted checks, because git refuses an outdated push anyway. So server errors are ignored.
+    """
+    lock = LeasedLock(client, "landing", LOCK_LEASE_S)
+
+    async def renew() -> None:
+        with suppress(ClaudeBenchError):
+            await lock.keep()
+
+    with suppress(ClaudeBenchError):
+        await lock.acquire(inf)
+    renewals = asyncio.create_task(renew())
+    try:
+        yield
+    finally:
+        renewals.cancel()
+        with suppress(ClaudeBenchError):
+            await lock.release()
+
+
+async def _run_and_report(
+    run_task: Callable[[Job], Awaitable[dict[str, Any]]], reporter: WorkerReporter, job: Job
+) -> dict[str, Any]:
+    reporter.start(job)
+    try:
+        result = await run_task(job)
+    except (Exception, asyncio.CancelledError) as error:
+        outcome, reason = _describe_end(job, error)
+        reporter.end(job, outcome, reason)
+        raise
+    outcome = "" if "commit" in result else "completed"  # a change with a commit was already reported as landed
+    reporter.end(job, outcome, result.get("summary", ""))
+    return result
+
+
+def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:
+    """Return the outcome and the reason to display for an attempt that ended with an exception."""
+    match error:
+        case asyncio.CancelledError():
+            return CANCELLED[job.cancel_reason]
+        case AskPerson():
+            return GROUPS[error.kind].singular, error.question
+        case SplitTask():
+            return "split", f"into {len(error.parts)} parts"
+        case ProgramNotStarted():
+            return "not started", error.reason
+        case ReleaseTask():
+            return "released", getattr(error, "reason", "")
+    return "failed", str(error)
