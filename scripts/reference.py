@@ -715,7 +715,8 @@ RULE_TOPICS = {  # the files of the built-in rules, in the order of the page
 }
 UNCHECKED = (
     "The guard cannot judge these parts, nor the arguments of an unknown program that look like a command. In the mode "
-    "`standard`, it allows them with a warning. In the mode `strict`, it returns *ask* with the rule id `unchecked`:"
+    "`standard`, it allows them with a warning. In the mode `strict`, it returns *ask* with the rule id `unchecked`. "
+    "For Nushell code, it returns *ask* in both modes."
 )
 EMBEDDED_CODE = "... code ..."  # replaced by the reasons of the modules that read embedded code
 PATH_CLASSES = "list of path classes"

@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from traceback import format_exception
 from typing import BinaryIO
 
@@ -29,6 +30,7 @@ from claudebench.errors import SettingsError
 from claudebench.guard.engine import Guard
 from claudebench.guard.facts.tools import is_quick
 from claudebench.guard.model import Decision, Mode, ToolCall
+from claudebench.guard.rules.exceptions import RuleException
 from claudebench.guard.rules.rule import Rule
 from claudebench.guard.rules.rule_file import RuleFile, parse_rule_file
 from claudebench.guard.rules.rule_layers import builtin_rules
@@ -69,6 +71,7 @@ class _DecisionRequest(msgspec.Struct, array_like=True, tag=True):
     repository_rules: tuple[Rule, ...] = ()
     load_error: str = ""
     mode: Mode = "standard"
+    exceptions: tuple[RuleException, ...] = ()
 
 
 class _ParseRequest(msgspec.Struct, array_like=True, tag=True):
@@ -213,8 +216,11 @@ class GuardProcess:
         if reply.decision is not None:
             return reply
         repository_rules = rules.repository.rules if rules.repository else ()
+        exceptions = tuple(chain.from_iterable(rules.exceptions.values()))
         return await self._send(
-            _DecisionRequest(call, rules.version, rules.rules, repository_rules, rules.load_error, rules.mode)
+            _DecisionRequest(
+                call, rules.version, rules.rules, repository_rules, rules.load_error, rules.mode, exceptions
+            )
         )
 
     async def _send(self, request: _DecisionRequest | _ParseRequest) -> _Reply:
@@ -291,7 +297,9 @@ class _RequestHandler:
         if len(self._rule_sets) >= CACHED_SETS_MAX:
             self._rule_sets.clear()
         repository = RuleSet(request.repository_rules) if request.repository_rules else None
-        self._rule_sets[version] = RuleSet(rules, request.load_error, repository=repository, mode=request.mode)
+        self._rule_sets[version] = RuleSet(
+            rules, request.load_error, repository=repository, mode=request.mode, exceptions=request.exceptions
+        )
 
     def _keep_error(self, _: ToolCall, error: Exception) -> None:
         self._error = "".join(format_exception(error))

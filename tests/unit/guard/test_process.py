@@ -173,3 +173,12 @@ async def test_a_call_whose_caller_has_left_is_skipped(process: GuardProcess) ->
 
     assert (await calls[2]).decision == "deny"
     assert (await decide(process, bash(f"ls {LONG}"))).decision == "allow"
+
+
+async def test_the_process_applies_exceptions(process: GuardProcess) -> None:
+    """An exception covers a long call like a short one, but no command in the arguments of an unknown program."""
+    file = parse_rule_file('[[exception]]\nrule = "publish"\nwords = ["npm publish"]', "rules.toml")
+    rules = RuleSet(builtin_rules().rules, exceptions=file.exceptions)
+
+    assert (await decide(process, bash(f"npm publish # {LONG}"), rules)).decision == "allow"
+    assert (await decide(process, bash(f"unknown-tool npm publish # {LONG}"), rules)).decision == "ask"

@@ -45,6 +45,6 @@ class RuleException(CommandMatch, frozen=True, kw_only=True, forbid_unknown_fiel
         # With input, or after a change of target, the same words can do something else.
         if self.words and (reads_input(command) or any(map(chooses_target, context.commands_before(command)))):
             return False
-        # Meant to exclude a command that was found only in the arguments of an unknown program.
-        is_in_script = any(command is parsed for parsed in context.script.commands)
-        return is_in_script and matches_command(self, conditions_of(self), command, context)
+        if context.is_argument:  # an unknown program could run the command anywhere, or as another user
+            return False
+        return matches_command(self, conditions_of(self), command, context)
