@@ -125,9 +125,10 @@ def parse_url(url: str) -> WebhookTarget:
     if "#" in url:
         raise TargetNotAllowed("the URL must not contain a #fragment")
     host, port = _parse_host_port(parts.netloc.lower())
-    return WebhookTarget(
-        scheme, host, port or PORTS[scheme], (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-    )
+    path = parts.path or "/"
+    if parts.query:
+        path += f"?{parts.query}"
+    return WebhookTarget(scheme, host, port or PORTS[scheme], path)
 
 
 def _parse_host_port(text: str) -> tuple[str, int]:
@@ -165,12 +166,16 @@ def denial_reason(address: IPAddress) -> str:
             return denial_reason(embedded)
         if address not in PUBLIC_V6:
             return _network_meaning(address) or "a reserved address"
-        if int(address) >> 32 & 0xFDFFFFFF == ISATAP:
-            return _network_meaning(address) or denial_reason(IPv4Address(int(address) & 0xFFFFFFFF))
+        # The last 64 bits of an ISATAP address are 0000:5efe or 0200:5efe, followed by the IPv4 address.
+        marker = (int(address) >> 32) & 0xFDFFFFFF
+        if marker == ISATAP:
+            ipv4_address = IPv4Address(int(address) & 0xFFFFFFFF)
+            return _network_meaning(address) or denial_reason(ipv4_address)
     return _network_meaning(address)
 
 
 def _network_meaning(address: IPAddress) -> str:
+    """Describe the denied network that contains an address, or return '' if there is none."""
     return next((meaning for network, meaning in DENIED_NETWORKS if address in network), "")
 
 
@@ -211,10 +216,12 @@ class AllowedHosts:
 
     def contains(self, host: str, address: IPAddress) -> bool:
         """Return whether a host is allowed, by its name or by its address."""
+        if host in self.hosts:
+            return True
+        if any(address in network for network in self.networks):
+            return True
         embedded = _embedded_ipv4(address) if isinstance(address, IPv6Address) else None
-        return host in self.hosts or any(
-            address in network or (embedded and embedded in network) for network in self.networks
-        )
+        return embedded is not None and any(embedded in network for network in self.networks)
 
 
 def _parse_allowed_host(entry: str) -> str:
@@ -267,20 +274,23 @@ class Resolver:
                 raise TargetNotAllowed(
                     f"{host} was not resolved, because {LOOKUPS_MAX} other lookups are still running"
                 )
-            lookup = self.pending[host] = asyncio.get_running_loop().create_future()
+            lookup = asyncio.get_running_loop().create_future()
+            self.pending[host] = lookup
             threading.Thread(target=self._run, args=(host, lookup), name=f"look up {host}", daemon=True).start()
         done, _ = await asyncio.wait((lookup,), timeout=LOOKUP_TIMEOUT_S)
         if not done:
             raise TargetNotAllowed(f"{host} was not resolved within {LOOKUP_TIMEOUT_S:g} s")
-        if not (addresses := lookup.result()):
+        addresses = lookup.result()
+        if not addresses:
             raise TargetNotAllowed(f"{host} has no address")
         return addresses
 
     def _run(self, host: str, lookup: asyncio.Future[list[str]]) -> None:
+        """Resolve a host in the current thread, and pass its addresses to the event loop."""
         addresses = list[str]()
         with suppress(OSError, UnicodeError):
             rows = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-            addresses = list(dict.fromkeys(str(row[4][0]) for row in rows))
+            addresses = list(dict.fromkeys(str(socket_address[0]) for *_, socket_address in rows))
         with suppress(RuntimeError):  # the server has stopped and its event loop is closed
             lookup.get_loop().call_soon_threadsafe(self._finish, host, lookup, addresses)
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from claudebench.core.delivery.subscription import Delivery
     from claudebench.core.log.event import Event
     from claudebench.core.store.workspaces import Workspaces
-    from claudebench.domains.webhooks.model import Need, StoredWebhook
+    from claudebench.domains.webhooks.model import StoredWebhook, WaitingQuestion
     from claudebench.domains.webhooks.sender import WebhookSender
     from claudebench.domains.webhooks.webhooks import WebhookStore
 
@@ -51,7 +51,7 @@ class WebhookRejected(RetryLater):
 
 @dataclass(slots=True)
 class WebhookSubscriptions:
-    """The subscriptions of this process; `stats` is the sum of all webhooks."""
+    """The webhook subscriptions of this process. `stats` adds up the deliveries of all webhooks."""
 
     store: WebhookStore
     sender: WebhookSender
@@ -60,7 +60,8 @@ class WebhookSubscriptions:
     _snapshots: dict[str, WebhookSnapshot] = field(default_factory=dict)
     _refresh_at_s: dict[str, float] = field(default_factory=dict)
     _subscriptions: dict[str, dict[str, Subscription]] = field(default_factory=dict)  # by workspace and webhook id
-    _covered_ms: dict[str, int] = field(default_factory=dict)  # by nonce of the webhook; the store can be ahead
+    # The time of the newest question that a notice has covered, by the webhook's nonce. The store can be ahead.
+    _covered_ms: dict[str, int] = field(default_factory=dict)
 
     async def subscriptions(self, workspace: str) -> list[Subscription]:
         """Return one subscription for each enabled webhook.
@@ -76,41 +77,57 @@ class WebhookSubscriptions:
         return list(self._subscriptions.get(workspace, {}).values())
 
     async def create_notices(self, given_ms: Callable[[], str]) -> None:
-        """Append the notices that are due about any workspace, each to the log of its webhook. Every server does."""
-        known = ((name, each) for name, snapshot in self._snapshots.items() for each in snapshot.webhooks.values())
-        webhooks = [(name, each) for name, each in known if each.doc.format and each.is_enabled]
-        needs = await self._read_needs() if webhooks else []
-        for workspace, webhook in webhooks:
+        """Append a notice event for each ntfy or Slack webhook that has questions to report.
+
+        The questions can be from any workspace. Every server runs this; the store prevents duplicate notices.
+        """
+        notice_webhooks = [
+            (workspace, webhook)
+            for workspace, snapshot in self._snapshots.items()
+            for webhook in snapshot.webhooks.values()
+            if webhook.doc.format and webhook.is_enabled
+        ]
+        if not notice_webhooks:
+            return
+        questions = await self._read_questions()
+        for workspace, webhook in notice_webhooks:
             covered_ms = self._covered_ms.get(webhook.doc.nonce, 0)
             origin = Origin(workspace, given_ms=given_ms())
-            if times_ms := [each.since_ms for each in needs if each.since_ms > covered_ms and each.is_for(webhook.doc)]:
-                self.store.connection.idle.wake()  # they become due without a write
+            unreported = [question for question in questions if question.since_ms > covered_ms]
+            times_ms = [question.since_ms for question in unreported if question.is_for(webhook.doc)]
+            if times_ms:
+                self.store.connection.idle.wake()  # questions become due without a write that would wake the server
                 self._covered_ms[webhook.doc.nonce] = await self.store.create_notice(origin, webhook.id, times_ms)
 
-    async def _read_needs(self) -> list[Need]:
-        names = await self.workspaces.recently_changed(OWN_AGENT)
-        return sorted(chain(*await asyncio.gather(*map(self.store.list_needs, names))))
+    async def _read_questions(self) -> list[WaitingQuestion]:
+        """Return the open questions of recently changed workspaces, oldest first."""
+        workspaces = await self.workspaces.recently_changed(OWN_AGENT)
+        per_workspace = await asyncio.gather(*map(self.store.list_needs, workspaces))
+        return sorted(chain(*per_workspace))
 
     async def _describe_notice(self, webhook: StoredWebhook, event: Event) -> str:
-        """Return a line for each question of a notice that still waits. None contains text of an agent."""
+        """Return a line for each of the notice's questions that is still open, without any text from an agent."""
         after_ms = event.data["afterMs"]
         until_ms = event.data["untilMs"]
-        lines = [
-            f"{each.instance_id or 'A program'} in {without_hash(each.workspace)} waits for your answer ({each.id})."
-            for each in await self._read_needs()
-            if after_ms < each.since_ms <= until_ms and each.is_for(webhook.doc)
-        ]
-        more = f"\nAnd {len(lines) - NAMED_MAX} more." if lines[NAMED_MAX:] else ""
-        return "\n".join(lines[:NAMED_MAX]) + more
+        lines = []
+        for question in await self._read_questions():
+            if after_ms < question.since_ms <= until_ms and question.is_for(webhook.doc):
+                asker = question.instance_id or "A program"
+                lines.append(f"{asker} in {without_hash(question.workspace)} waits for your answer ({question.id}).")
+        text = "\n".join(lines[:NAMED_MAX])
+        if len(lines) > NAMED_MAX:
+            text += f"\nAnd {len(lines) - NAMED_MAX} more."
+        return text
 
     async def _refresh(self, workspace: str) -> None:
+        """Reload a workspace's webhooks if they have changed. Those that stay enabled keep their subscriptions."""
         snapshot = await self.store.list_if_changed(workspace, self._snapshots.get(workspace, _EMPTY).version)
         if snapshot is None:
             return
         self._snapshots[workspace] = snapshot
-        former = self._subscriptions.get(workspace, {})
+        previous = self._subscriptions.get(workspace, {})
         self._subscriptions[workspace] = {
-            webhook.id: former.get(webhook.id) or self._subscription(webhook)
+            webhook.id: previous.get(webhook.id) or self._subscription(webhook)
             for webhook in snapshot.webhooks.values()
             if webhook.is_enabled
         }
@@ -129,7 +146,9 @@ class WebhookSubscriptions:
         )
 
     async def _deliver(self, id_: str, ignored: frozenset[str], event: Event, delivery: Delivery) -> None:
-        if event.type in ignored or (event.type == NOTICE and event.subject != id_):
+        """Send an event to the webhook `id_`. Status 410 disables the webhook; other failures raise, for a retry."""
+        is_notice_for_other_webhook = event.type == NOTICE and event.subject != id_
+        if event.type in ignored or is_notice_for_other_webhook:
             return
         with suppress(ClaudeBenchError):  # without the store, use the last known secrets and URL
             await self._refresh(delivery.workspace)
@@ -141,7 +160,7 @@ class WebhookSubscriptions:
         elif text := await self._describe_notice(webhook, event):
             message = WebhookMessage.notice(webhook, event.id, text, self.sender.dashboard_url())
         else:
-            return
+            return  # all questions of the notice have been answered
         response = await self.sender.send(webhook, message)
         if response.status == GONE:
             if await self.store.disable(delivery.origin, id_, f"the receiver returned {GONE} Gone"):

@@ -84,8 +84,8 @@ class WebhookSpec(msgspec.Struct, rename="camel"):
     member: str = ""
 
 
-class Need(NamedTuple):
-    """A question of an instance. `id` is that of the question about a tool call, or that of the task."""
+class WaitingQuestion(NamedTuple):
+    """A question that waits for a user's answer. `id` is an approval's id (q-7) or the id of a task that asks (t-7)."""
 
     since_ms: int
     workspace: str
@@ -94,12 +94,16 @@ class Need(NamedTuple):
     member: str
 
     def is_for(self, spec: WebhookSpec) -> bool:
-        return spec.member in {"", self.member or OWNER}
+        """Return whether a webhook reports this question. A webhook without a member reports all questions."""
+        return not spec.member or spec.member == (self.member or OWNER)
 
 
 @dataclass(frozen=True, slots=True)
 class StoredWebhook:
-    """A webhook with its secrets, which `repr` leaves out. `former` is the secret before the last rotation."""
+    """A webhook with its secrets, which `repr` leaves out.
+
+    `former` is the secret before the last rotation, and is valid until the Unix time `former_ms`.
+    """
 
     id: str
     doc: WebhookSpec
@@ -122,7 +126,9 @@ class StoredWebhook:
     @property
     def secrets(self) -> list[str]:
         """The secrets to sign with, the current one first."""
-        return [self.secret, *([self.former] if self.former and time() * 1000 < self.former_ms else [])]
+        if self.former and time() * 1000 < self.former_ms:
+            return [self.secret, self.former]
+        return [self.secret]
 
     def message_id(self, event: str) -> str:
         """Return the message id of an event. It is the same for every attempt, so receivers can drop duplicates."""

@@ -72,6 +72,8 @@ class WebhookNotSent(Exception):
 
 
 class WebhookBody(msgspec.Struct):
+    """The JSON body of a message about an event."""
+
     type: str
     timestamp: str
     workspace: str
@@ -80,14 +82,19 @@ class WebhookBody(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class WebhookMessage:
+    """A message that is ready to be signed. `headers` are added to the default ones, or replace them."""
+
     id: str
     body: bytes
     headers: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_event(cls, webhook: StoredWebhook, event: Event, workspace: str) -> WebhookMessage:
-        shown = msgspec.structs.replace(event, payload=msgspec.Raw(mask_payload(event.type, bytes(event.payload))))
-        return cls(webhook.message_id(event.id), _encode(WebhookBody(event.type, event.time, workspace, shown)))
+        """Build the message for an event, with the secrets in its payload masked."""
+        payload = mask_payload(event.type, bytes(event.payload))
+        masked_event = msgspec.structs.replace(event, payload=msgspec.Raw(payload))
+        body = WebhookBody(event.type, event.time, workspace, masked_event)
+        return cls(webhook.message_id(event.id), _encode(body))
 
     @classmethod
     def ping(cls, webhook: StoredWebhook, workspace: str, link: str) -> WebhookMessage:
@@ -99,6 +106,7 @@ class WebhookMessage:
 
     @classmethod
     def notice(cls, webhook: StoredWebhook, event: str, text: str, link: str) -> WebhookMessage:
+        """Build a notice in the webhook's format: JSON for Slack, or plain text for ntfy. `event` is an event id."""
         if webhook.doc.format == "slack":
             text = f"{html.escape(text, quote=False)}\n<{link}|Open ClaudeBench>"
             return cls(webhook.message_id(event), _encode({"text": text, "unfurl_links": False}))
@@ -149,7 +157,8 @@ class WebhookSender:
 
     async def _post(self, target: WebhookTarget, webhook: StoredWebhook, message: WebhookMessage) -> WebhookResponse:
         """Post to the first address that accepts a connection."""
-        *others, last = (await resolve_target(target, self.allowed, self.look_up))[:ADDRESSES_TRIED_MAX]
+        addresses = await resolve_target(target, self.allowed, self.look_up)
+        *others, last = addresses[:ADDRESSES_TRIED_MAX]
         for address in others:
             try:
                 return await self._post_to(address, target, webhook, message)
@@ -178,7 +187,8 @@ class WebhookSender:
         text = _SECRET.sub(f"{SECRET_PREFIX}***", response.text.decode("utf-8", "replace"))
         for part in _possible_secrets(target.path):
             text = text.replace(part, "***")
-        line = " ".join("".join(char if char.isprintable() else " " for char in text).split())
+        printable = "".join(char if char.isprintable() else " " for char in text)
+        line = " ".join(printable.split())
         reason = f": {self.mask(line)[:ERROR_TEXT_MAX]}" if line else ""
         return f"{target.authority} returned {response.status}{reason}"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from dataclasses import dataclass
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -49,7 +49,7 @@ LIST = LuaScript(__package__, "list")
 NEEDS = LuaScript(__package__, "needs")
 NOTICE = LuaScript(__package__, "notice")
 SCRIPTS = (ADD, REMOVE, ROTATE, DISABLE, LIST, NEEDS, NOTICE)
-NEEDS_MAX = 1000  # of one notice
+NEEDS_MAX = 1000  # questions that one notice covers
 FIELDS = 8  # per webhook in the reply of LIST
 NO_VERSION = "-"  # equals no version, so LIST returns all webhooks
 LINEARIZABLE = Consistency.LINEARIZABLE
@@ -59,7 +59,7 @@ _decode_spec = msgspec.json.Decoder(WebhookSpec).decode
 
 
 class WebhookAdded(EventPayload):
-    """The origin of its URL (scheme, host and port), and the event types that it receives."""
+    """A new webhook, with its URL's origin (scheme, host and port) and the event types that it receives."""
 
     id: str
     origin: str
@@ -87,7 +87,7 @@ class WebhookRemoved(EventPayload):
 
 
 class WebhookNoticeCreated(EventPayload):
-    """When the questions were asked. It does not name them, since they can be of other workspaces."""
+    """The period in which a notice's questions were asked. It omits the questions, which can be of other workspaces."""
 
     after_ms: int
     until_ms: int
@@ -139,15 +139,19 @@ class WebhookStore:
         _, is_new = await self.connection.change(DISABLE, origin, id_, _encode(reason))
         return bool(is_new)
 
-    async def list_needs(self, workspace: str) -> list[model.Need]:
+    async def list_needs(self, workspace: str) -> list[model.WaitingQuestion]:
+        """Return the questions that need a user's answer."""
         rows = await self.connection.run(NEEDS, workspace)
-        return [model.Need(since_ms, workspace, *map(bytes.decode, names)) for since_ms, *names in rows]
+        return [
+            model.WaitingQuestion(since_ms, workspace, id_.decode(), instance_id.decode(), member.decode())
+            for since_ms, id_, instance_id, member in rows
+        ]
 
     async def create_notice(self, origin: Origin, id_: str, times_ms: list[int]) -> int:
-        """Append a notice if one is due; return the time in milliseconds up to which needs are covered."""
-        return int(
-            (await self.connection.change(NOTICE, origin, id_, _encode(times_ms[:NEEDS_MAX]), NOTIFY_AFTER_MS))[1]
-        )
+        """Append a notice if a question asked at one of `times_ms` is due. Return the newest time that is covered."""
+        times = _encode(times_ms[:NEEDS_MAX])
+        _, covered_ms = await self.connection.change(NOTICE, origin, id_, times, NOTIFY_AFTER_MS)
+        return int(covered_ms)
 
     async def list(self, workspace: str) -> dict[str, StoredWebhook]:
         """Return the webhooks by id, the oldest first."""
@@ -161,7 +165,8 @@ class WebhookStore:
         if current == version:
             return None
         rows = (fields[start : start + FIELDS] for start in range(0, len(fields), FIELDS))
-        return WebhookSnapshot(current, {row[0]: _parse_webhook(*row) for row in rows})
+        webhooks = (_parse_webhook(*row) for row in rows)
+        return WebhookSnapshot(current, {webhook.id: webhook for webhook in webhooks})
 
 
 def _parse_webhook(  # noqa: PLR0917 - the order of the fields in the reply of LIST
@@ -169,7 +174,14 @@ def _parse_webhook(  # noqa: PLR0917 - the order of the fields in the reply of L
 ) -> StoredWebhook:
     reason = msgspec.json.decode(off, type=str) if off else ""
     return StoredWebhook(
-        id_, _decode_spec(doc), int(created), secret, former, int(former_ms or 0), reason, int(off_ms or 0)
+        id=id_,
+        doc=_decode_spec(doc),
+        created_ms=int(created),
+        secret=secret,
+        former=former,
+        former_ms=int(former_ms or 0),
+        disabled_reason=reason,
+        disabled_ms=int(off_ms or 0),
     )
 
 
@@ -183,7 +195,9 @@ async def add(  # noqa: PLR0917 - the services of a handler
     members: Members,
 ) -> model.WebhookAddResult:
     """Send new events or notices to a URL. The reply contains the signing secret, which is not shown again."""
-    if bool(request.events) == bool(request.format) or (request.member and not request.format):
+    wants_events = request.events and not request.format and not request.member
+    wants_notices = request.format and not request.events
+    if not wants_events and not wants_notices:
         message = "pass either `events`, or `format` with or without `member`"
         raise InvalidParams(message, errors=[{"path": "events", "message": message}])
     if request.member not in {"", OWNER}:
@@ -192,7 +206,13 @@ async def add(  # noqa: PLR0917 - the services of a handler
     target = await _check_url(request.url, sender)
     events = list(dict.fromkeys(request.events)) or [model.NOTICE]
     spec = WebhookSpec(
-        request.url, events, request.description, request.retries, secrets.token_hex(8), request.format, request.member
+        url=request.url,
+        events=events,
+        description=request.description,
+        retries=request.retries,
+        nonce=secrets.token_hex(8),
+        format=request.format,
+        member=request.member,
     )
     id_, added_ms = context.record_change(await webhooks.add(context.origin(), spec, new_secret(), target.origin))
     return model.WebhookAddResult(id_, await _read_secret(id_, context, webhooks), iso(added_ms))
@@ -221,37 +241,42 @@ async def _find_webhook(id_: str, context: Context, webhooks: WebhookStore) -> m
 async def list_(request: model.ListWebhooks, context: Context, webhooks: WebhookStore) -> model.WebhookPage:  # noqa: ARG001
     """Return the webhooks of the workspace, without their secrets."""
     stored = await webhooks.list(context.workspace)
-    return model.WebhookPage([model.Webhook(**_webhook_fields(webhook, context)) for webhook in stored.values()])
+    return model.WebhookPage([_public_webhook(webhook, context) for webhook in stored.values()])
 
 
-def _webhook_fields(webhook: model.StoredWebhook, context: Context) -> dict[str, Any]:
+def _public_webhook(webhook: model.StoredWebhook, context: Context) -> model.Webhook:
+    """Convert a stored webhook for a reply. Only an operator sees the URL's path."""
     spec = webhook.doc
-    return {
-        "id": webhook.id,
-        "url": spec.url if context.identity.has_right("operator") else parse_url(spec.url).origin + HIDDEN_PATH,
-        "events": spec.events,
-        "description": spec.description,
-        "retries": spec.retries,
-        "state": "enabled" if webhook.is_enabled else "disabled",
-        "created_at": iso(webhook.created_ms),
-        "format": spec.format or UNSET,
-        "member": spec.member or UNSET,
-        "disabled_at": UNSET if webhook.is_enabled else iso(webhook.disabled_ms),
-        "disabled_reason": webhook.disabled_reason or UNSET,
-        "former_secret_until": iso(webhook.former_ms) if len(webhook.secrets) > 1 else UNSET,
-    }
+    return model.Webhook(
+        id=webhook.id,
+        url=spec.url if context.identity.has_right("operator") else parse_url(spec.url).origin + HIDDEN_PATH,
+        events=spec.events,
+        description=spec.description,
+        retries=spec.retries,
+        state="enabled" if webhook.is_enabled else "disabled",
+        created_at=iso(webhook.created_ms),
+        format=spec.format or UNSET,
+        member=spec.member or UNSET,
+        disabled_at=UNSET if webhook.is_enabled else iso(webhook.disabled_ms),
+        disabled_reason=webhook.disabled_reason or UNSET,
+        former_secret_until=iso(webhook.former_ms) if len(webhook.secrets) > 1 else UNSET,
+    )
 
 
 @handler("webhook.get", right="read", consistency=LINEARIZABLE, changes=False)
 async def show(
-    request: model.WebhookIdRequest, context: Context, webhooks: WebhookStore, cursors: Cursors, letters: DeadLetters
+    request: model.WebhookIdRequest,
+    context: Context,
+    webhooks: WebhookStore,
+    cursors: Cursors,
+    dead_letters: DeadLetters,
 ) -> model.WebhookDetails:
     """Return a webhook, how far it lags behind the log, and the number of its dead letters."""
     webhook = await _find_webhook(request.id, context, webhooks)
     lags = await cursors.lag(context.workspace, webhook.group)
-    counts = await letters.counts(context.workspace, webhook.group)
+    counts = await dead_letters.counts(context.workspace, webhook.group)
     return model.WebhookDetails(
-        **_webhook_fields(webhook, context),
+        **msgspec.structs.asdict(_public_webhook(webhook, context)),
         behind=max((lag.behind for lag in lags), default=0),
         behind_exact=all(lag.is_exact for lag in lags),
         behind_ms=max((lag.behind_ms for lag in lags), default=0),
@@ -298,7 +323,8 @@ async def test(
     except WebhookNotSent as error:
         result.error = str(error)
     else:
-        result.delivered, result.status = response.is_success, response.status
+        result.delivered = response.is_success
+        result.status = response.status
         if not response.is_success:
             result.error = sender.describe_rejection(webhook, response)
     result.took_ms = round((monotonic() - started_s) * 1000)

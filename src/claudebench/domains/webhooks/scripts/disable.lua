@@ -5,8 +5,8 @@
 -- KEYS  webhook webhookmeta
 -- ARGV  given_ms actor meta id reason
 -- Returns {position, 1}, or {position of the newest event, 0} if it was disabled or removed before. `reason` is JSON.
-local fields = redis.call('HMGET', k_webhook(id), 'doc', 'off')
-if not fields[1] or fields[2] then return {last_position(), 0} end
+local doc, disabled_reason = unpack(redis.call('HMGET', k_webhook(id), 'doc', 'off'))
+if not doc or disabled_reason then return {last_position(), 0} end
 redis.call('HSET', k_webhook(id), 'off', reason, 'offMs', now_ms)
 end_group('webhook.' .. id)
 local position = emit('webhook.disabled', id, '{"id":"' .. id .. '","reason":' .. reason .. '}')

@@ -1,13 +1,16 @@
--- needs: returns the questions that wait for a person: those about tool calls, and those of tasks.
+-- needs: returns the questions that wait for a user: those about tool calls, and those of tasks.
 --
 -- uses  task
 -- KEYS  questions question asking task
 -- Returns {{ms at which it was asked, id of the question or task, instance, member}, ...}: the newest of each kind.
 local NEEDS_MAX = 1000
-local found, needs = redis.call('ZREVRANGE', k_questions, 0, NEEDS_MAX - 1, 'WITHSCORES'), {}
-for at = 1, #found, 2 do
-  local actor, call = unpack(redis.call('HMGET', k_question(found[at]), 'actor', 'call'))
-  needs[#needs + 1] = {tonumber(found[at + 1]), found[at], actor, cjson.decode(call).member or ''}
+local ids_and_times = redis.call('ZREVRANGE', k_questions, 0, NEEDS_MAX - 1, 'WITHSCORES')
+local needs = {}
+for at = 1, #ids_and_times, 2 do
+  local id = ids_and_times[at]
+  local asked_ms = tonumber(ids_and_times[at + 1])
+  local actor, call = unpack(redis.call('HMGET', k_question(id), 'actor', 'call'))
+  needs[#needs + 1] = {asked_ms, id, actor, cjson.decode(call).member or ''}
 end
 for _, n in ipairs(redis.call('ZREVRANGE', k_asking, 0, NEEDS_MAX - 1)) do
   local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))

@@ -1,11 +1,11 @@
--- notice: appends one notice for the needs that have waited for `after_ms`, unless an earlier notice has covered them.
+-- notice: appends one notice for the questions that have waited for `after_ms`, unless an earlier notice covered them.
 --
 -- uses  clock event
 -- KEYS  webhook
 -- ARGV  given_ms actor meta id times after_ms
--- `times` is a JSON list of when each need began. Returns {position or '', ms up to which needs are covered}. A need
--- that is due is so old that every server lists it, so this one time is enough to cover each need once.
-local PAUSE_MS = 30000
+-- `times` is a JSON list of when each question was asked. Returns {position or '', ms up to which questions are
+-- covered}. A due question is old enough that every server sees it, so one stored time prevents gaps and duplicates.
+local PAUSE_MS = 30000 -- between two notices
 local doc, covered_ms, notice_ms = unpack(redis.call('HMGET', k_webhook(id), 'doc', 'coveredMs', 'noticeMs'))
 covered_ms = tonumber(covered_ms) or 0
 if not doc or now_ms - (notice_ms or 0) < PAUSE_MS then return {'', covered_ms} end
