@@ -31,14 +31,14 @@ LANES_MAX = 500
 
 
 class ActivityReader:
-    """Reads a log only on request, and then only the events since the last request."""
+    """A cache of recent activity per workspace. Each request updates it with the events since the last request."""
 
     def __init__(self, log: LogSummaries) -> None:
         self._log = log
-        self._activities: dict[str, WorkspaceActivity] = {}  # the one that was read last is the last
+        self._activities: dict[str, WorkspaceActivity] = {}  # least recently used first
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._began_s: dict[str, float] = {}  # when the tasks began
-        self._turn = asyncio.Lock()  # reading many workspaces at once would delay commands
+        self._read_lock = asyncio.Lock()  # reading many workspaces at once would delay commands
 
     async def read(self, workspaces: Iterable[str]) -> dict[str, WorkspaceActivity]:
         """Return the activity of workspaces, with all events until now.
@@ -49,26 +49,28 @@ class ActivityReader:
         Raises:
             Unavailable: the store does not answer.
         """
-        found = {name: self._open(name) for name in workspaces}
-        now_ms, changed = await self._log.find_changed({name: each.position for name, each in found.items()})
+        activities = {name: self._get_or_create(name) for name in workspaces}
+        positions = {name: activity.position for name, activity in activities.items()}
+        now_ms, changed = await self._log.find_changed(positions)
         tasks = []
-        for name, each in found.items():
-            if name in changed or not each.is_complete:
-                tasks.append(self._begin(name, each))
+        for name, activity in activities.items():
+            if name in changed or not activity.is_complete:
+                tasks.append(self._start_reading(name, activity))
             else:
-                each.now_ms = max(each.now_ms, now_ms)
+                activity.now_ms = max(activity.now_ms, now_ms)
         if tasks:
             done, _ = await asyncio.wait(tasks, timeout=WAIT_S)
             for task in done:
                 task.result()
-        return found
+        return activities
 
     @property
     def lag_s(self) -> float:
-        """The longest time for which the reader has not reached the end of a log."""
+        """The age of the oldest read that has not yet reached the end of its log, or 0."""
         return monotonic() - min(self._began_s.values()) if self._began_s else 0.0
 
-    def _open(self, workspace: str) -> WorkspaceActivity:
+    def _get_or_create(self, workspace: str) -> WorkspaceActivity:
+        """Return a workspace's cache entry. If the cache is full, evict the least recently used entry."""
         activity = self._activities.pop(workspace, None)
         if not activity or activity.used_s < monotonic() - FORGET_AFTER_S:
             activity = WorkspaceActivity()
@@ -78,19 +80,22 @@ class ActivityReader:
             del self._activities[next(iter(self._activities))]
         return activity
 
-    def _begin(self, workspace: str, activity: WorkspaceActivity) -> asyncio.Task[None]:
+    def _start_reading(self, workspace: str, activity: WorkspaceActivity) -> asyncio.Task[None]:
+        """Request a read of new events, and return the task that does it. A workspace has at most one such task."""
         activity.is_wanted = True
         task = self._tasks.get(workspace)
         if not task or task.done():
-            task = self._tasks[workspace] = asyncio.create_task(self._read_new(workspace, activity))
-            task.add_done_callback(partial(self._end, workspace))
+            task = asyncio.create_task(self._read_new(workspace, activity))
+            self._tasks[workspace] = task
+            task.add_done_callback(partial(self._forget_task, workspace))
             self._began_s[workspace] = monotonic()
         return task
 
     async def _read_new(self, workspace: str, activity: WorkspaceActivity) -> None:
         while activity.is_wanted:
-            async with self._turn:
-                activity.is_wanted = False  # a call that begins while the store answers needs another answer
+            async with self._read_lock:
+                # Cleared before the read: a request that arrives during the read sets it again, and gets a newer one.
+                activity.is_wanted = False
                 began_s = monotonic()
                 summary = await self._log.read(workspace, activity.position, WINDOW_MS)
                 activity.add(summary)
@@ -98,11 +103,11 @@ class ActivityReader:
                     activity.is_wanted = True
                     await asyncio.sleep(monotonic() - began_s)  # leaves half of the time to commands
 
-    def _end(self, workspace: str, task: asyncio.Task[None]) -> None:
+    def _forget_task(self, workspace: str, task: asyncio.Task[None]) -> None:
         if self._tasks.get(workspace) is task:
             del self._tasks[workspace], self._began_s[workspace]
         if not task.cancelled():
-            task.exception()  # a call that still waits raises it
+            task.exception()  # stops asyncio from logging an error; a request that still waits raises it
 
 
 @handler("event.activity", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
@@ -111,15 +116,21 @@ async def activity(
 ) -> model.RecentActivity:
     """Count the events, tasks and tool calls of the last hour in intervals of two minutes."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = list((await reader.read(names)).values())
-    now_ms = _now_ms(found)
-    rows = []
-    for each in found:
-        rows.append(each.series(now_ms))
-        await asyncio.sleep(0)  # hooks need not wait for all workspaces
-    series = {name: _add_up([each[name] for each in rows]) for name in (*SERIES, "events", "pending", *KINDS)}
-    decisions = [each.counts.durations(now_ms) for each in found]
-    durations = [_merge(each[at] for each in decisions) for at in range(model.INTERVALS)]
+    activities = list((await reader.read(names)).values())
+    now_ms = _now_ms(activities)
+    series_per_workspace = []
+    for workspace_activity in activities:
+        series_per_workspace.append(workspace_activity.series(now_ms))
+        await asyncio.sleep(0)  # lets hook calls run between workspaces
+    series = {}
+    for name in (*SERIES, "events", "pending", *KINDS):
+        series[name] = _add_up([workspace_series[name] for workspace_series in series_per_workspace])
+
+    # One histogram of the guard's decision times for each interval, over all workspaces.
+    durations_per_workspace = [workspace_activity.counts.durations(now_ms) for workspace_activity in activities]
+    durations = [
+        _merge(histograms[interval] for histograms in durations_per_workspace) for interval in range(model.INTERVALS)
+    ]
     return model.RecentActivity(
         begin=iso((now_ms // SLOT_MS + 1) * SLOT_MS - model.INTERVALS * model.INTERVAL_MS),
         interval_ms=model.INTERVAL_MS,
@@ -130,9 +141,9 @@ async def activity(
         calls=series["calls"],
         denied=series["denied"],
         pending=series["pending"],
-        guard_p99_us=[find_p99(each) for each in durations],
+        guard_p99_us=[find_p99(histogram) for histogram in durations],
         hour_guard_p99_us=find_p99(_merge(durations)),
-        kinds={kind: None if None in series[kind] else sum(filter(None, series[kind])) for kind in KINDS},
+        kinds={kind: _sum_if_known(series[kind]) for kind in KINDS},
     )
 
 
@@ -142,41 +153,48 @@ async def timeline(
 ) -> model.SessionTimeline:
     """Return what agent sessions did in the last 30 minutes, as spans of time."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = await reader.read(names)
-    now_ms = _now_ms(found.values())
+    activities = await reader.read(names)
+    now_ms = _now_ms(activities.values())
     lanes: list[model.TimelineLane] = []
-    for name, each in found.items():
-        lanes += _lanes(name, each, request.instance_id, now_ms)
+    for name, workspace_activity in activities.items():
+        lanes += _lanes(name, workspace_activity, request.instance_id, now_ms)
         await asyncio.sleep(0)
     return model.SessionTimeline(iso(now_ms - model.TIMELINE_MS), iso(now_ms), lanes[:LANES_MAX])
 
 
-def _now_ms(found: Iterable[WorkspaceActivity]) -> int:
-    return max((each.now_ms for each in found), default=int(time() * 1000))
+def _now_ms(activities: Iterable[WorkspaceActivity]) -> int:
+    """Return the latest time that the store has reported, or the local time if there is no workspace."""
+    return max((workspace_activity.now_ms for workspace_activity in activities), default=int(time() * 1000))
 
 
 def _add_up(rows: Sequence[model.Series]) -> model.Series:
     """Add the series of several workspaces. A sum with an unknown value is unknown."""
     columns = [[row[at] for row in rows] for at in range(model.INTERVALS)]
-    return [None if None in column else sum(filter(None, column)) for column in columns]
+    return [_sum_if_known(column) for column in columns]
+
+
+def _sum_if_known(values: model.Series) -> int | None:
+    if None in values:
+        return None
+    return sum(filter(None, values))
 
 
 def _merge(counters: Iterable[Counter[int]]) -> Counter[int]:
     total: Counter[int] = Counter()
-    for each in filter(None, counters):
-        total.update(each)
+    for counter in filter(None, counters):
+        total.update(counter)
     return total
 
 
 def _lanes(workspace: str, activity: WorkspaceActivity, instance: str, now_ms: int) -> list[model.TimelineLane]:
-    """Return the sessions that did something, or only one with its subagents."""
+    """Return a timeline lane for each active session. With `instance`, only for that session and its subagents."""
     lanes = []
-    for name, each in activity.sessions.items():
+    for name, session in activity.sessions.items():
         if instance and name != instance and not name.startswith(f"{instance}."):
             continue
-        if spans := each.spans(now_ms):
-            parts = each.parts(now_ms) if instance else []
-            lanes.append(model.TimelineLane(workspace, name, spans, each.calls(now_ms), parts))
+        if spans := session.spans(now_ms):
+            parts = session.parts(now_ms) if instance else []
+            lanes.append(model.TimelineLane(workspace, name, spans, session.calls(now_ms), parts))
     return sorted(lanes, key=lambda lane: lane.instance_id)
 
 

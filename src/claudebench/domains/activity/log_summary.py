@@ -19,7 +19,11 @@ SCRIPTS = (SUMMARISE,)
 
 
 class EventSummary(NamedTuple):
-    """An event. `actor` is the instance that caused it, and `values` are those that the script `summarise` returns."""
+    """An abridged event. `actor` is the instance that caused it.
+
+    `values` are the payload fields that `summarise.lua` extracts for its type. For `hook.decided`, they are the
+    decision, its duration in microseconds, and the name of the field that describes the call.
+    """
 
     at_ms: int
     type: str
@@ -68,9 +72,10 @@ class LogSummaries:
         This takes one round trip for all workspaces. '' as a position is ignored.
         """
         streams = {name: (prefix(name) + KEYS["ev"].tail, after) for name, after in positions.items() if after}
-        reads = (self.connection.command("XREAD", "COUNT", 1, "STREAMS", *each) for each in streams.values())
-        time, *found = await asyncio.gather(self.connection.command("TIME"), *reads)
-        return _milliseconds(time), {name for name, events in zip(streams, found, strict=True) if events}
+        reads = (self.connection.command("XREAD", "COUNT", 1, "STREAMS", key, after) for key, after in streams.values())
+        time, *new_events = await asyncio.gather(self.connection.command("TIME"), *reads)
+        changed = {name for name, events in zip(streams, new_events, strict=True) if events}
+        return _milliseconds(time), changed
 
 
 def _milliseconds(time: list[bytes]) -> int:

@@ -29,6 +29,7 @@ QUANTILE = 0.99
 SAMPLES_MIN = 100
 SLOTS = TIMELINE_MS // SLOT_MS
 THINKING_SLOTS = 120_000 // SLOT_MS  # a model can think for this long between two calls
+# The bits that describe what a session did in a slot.
 WORKED = 1
 EDITED = 2
 RAN = 4
@@ -47,13 +48,13 @@ PARTS: tuple[tuple[Literal["edits", "commands", "questions"], int], ...] = (
     ("questions", ASKED),
 )
 CAUSED = {"hook.decided", "hook.tool_used", "hook.prompted", "task.claimed", "task.completed", "task.failed"}
-"""Events that show what the instance does that caused them."""
+"""The event types that count as activity of their actor."""
 WINDOW_MS = INTERVALS * INTERVAL_MS
 SESSIONS_MAX = 200
 
 
 class SlotRing:
-    """The numbers of the last `length` slots."""
+    """A ring buffer with one integer for each of the last `length` time slots."""
 
     __slots__ = ("_newest", "_values")
 
@@ -62,11 +63,11 @@ class SlotRing:
         self._values = array("l", [0]) * length
 
     def move_to(self, slot: int, value: int = 0) -> None:
-        """Set the numbers after the newest one, up to a slot."""
+        """Advance the ring to `slot`, and fill the new slots with `value`."""
         if slot > self._newest:
             length = len(self._values)
-            for each in range(max(self._newest, slot - length) + 1, slot + 1):
-                self._values[each % length] = value
+            for new_slot in range(max(self._newest, slot - length) + 1, slot + 1):
+                self._values[new_slot % length] = value
             self._newest = slot
 
     def add(self, slot: int, count: int) -> None:
@@ -81,7 +82,7 @@ class SlotRing:
         self._values[slot % len(self._values)] |= bits
 
     def until(self, slot: int, value: int = 0) -> array[int]:
-        """Return the numbers up to a slot, the newest last; `value` is that of the slots after the newest one."""
+        """Return the values as if the ring had advanced to `slot` with the fill `value`, oldest first."""
         length = len(self._values)
         begin = (self._newest + 1) % length
         missing = array("l", [value]) * min(max(slot - self._newest, 0), length)
@@ -89,7 +90,7 @@ class SlotRing:
 
 
 class EventCounts:
-    """Numbers for each ten seconds, by series, and how long the guard took, for each interval since 1970."""
+    """The last hour's event counts per series and slot, and a histogram of the guard's decision times per interval."""
 
     def __init__(self) -> None:
         self._durations: dict[int, Counter[int]] = {}
@@ -100,26 +101,31 @@ class EventCounts:
         for name in _series_of(event.type):
             self._series[name].add(slot, 1)
         if event.type == "hook.decided" and event.values:
-            self._series["denied"].add(slot, event.values[0] == "deny")
-            self._add_duration(event.at_ms // INTERVAL_MS, _round_up(int(event.values[1])))
+            decision, took_us, _ = event.values
+            self._series["denied"].add(slot, 1 if decision == "deny" else 0)
+            self._add_duration(event.at_ms // INTERVAL_MS, _round_up(int(took_us)))
         elif change := _pending_change(event):
             self._series["pending"].add(slot, change)
 
     def _add_duration(self, interval: int, duration: int) -> None:
         self._durations.setdefault(interval, Counter())[duration] += 1
         if len(self._durations) > INTERVALS + 1:
-            del self._durations[next(iter(self._durations))]
+            oldest_interval = next(iter(self._durations))
+            del self._durations[oldest_interval]
 
     def durations(self, now_ms: int) -> list[Counter[int]]:
-        """Return how many decisions of the guard took how many microseconds, for each interval, the newest last."""
+        """Return a histogram of the guard's decision times in microseconds for each interval, the newest last."""
         newest = now_ms // INTERVAL_MS
-        return [self._durations.get(each, Counter()) for each in range(newest + 1 - INTERVALS, newest + 1)]
+        return [self._durations.get(interval, Counter()) for interval in range(newest + 1 - INTERVALS, newest + 1)]
 
     def intervals(self, now_ms: int) -> dict[str, list[int]]:
         """Return the sums of each interval until now, the newest last. `pending` is the change in the interval."""
         starts = range(0, INTERVALS * INTERVAL_SLOTS, INTERVAL_SLOTS)
-        found = {name: series.until(now_ms // SLOT_MS) for name, series in self._series.items()}
-        return {name: [sum(each[at : at + INTERVAL_SLOTS]) for at in starts] for name, each in found.items()}
+        sums = {}
+        for name, ring in self._series.items():
+            slot_counts = ring.until(now_ms // SLOT_MS)
+            sums[name] = [sum(slot_counts[start : start + INTERVAL_SLOTS]) for start in starts]
+        return sums
 
 
 def find_p99(durations: Counter[int]) -> int | None:
@@ -136,34 +142,43 @@ def find_p99(durations: Counter[int]) -> int | None:
 
 @lru_cache(maxsize=1_000)
 def _series_of(type_: str) -> list[str]:
-    """Return the series that count an event type. `denied` also depends on the decision."""
+    """Return the series that count an event type, except `denied`, which also depends on the decision."""
     kinds = [kind for kind, patterns in KINDS.items() if compile_filter(frozenset(patterns)).match(type_)]
-    own = [name for name, each in SERIES.items() if each == type_]
-    return ["events", *own, *(kind for kind in kinds if kind != "denied")]
+    task_series = [name for name, counted_type in SERIES.items() if counted_type == type_]
+    return ["events", *task_series, *(kind for kind in kinds if kind != "denied")]
 
 
 def _round_up(value: int) -> int:
-    shift = max(value.bit_length() - SIGNIFICANT_BITS, 0)
-    return -(-value >> shift) << shift
+    """Round a number up so that only its first `SIGNIFICANT_BITS` bits can be set."""
+    step = 1 << max(value.bit_length() - SIGNIFICANT_BITS, 0)
+    return (value + step - 1) // step * step
 
 
 def _pending_change(event: EventSummary) -> int:
+    """Return how an event changes the number of pending tasks: by 1, -1 or 0."""
     if event.type in PENDING:
         return PENDING[event.type]
+    if event.type == "task.deleted":
+        was_pending = event.values == ["pending"]
+        return -1 if was_pending else 0
     # A task that ends without a holder was pending. One that was only reserved is not recognised.
-    has_left = event.values == ["pending"] if event.type == "task.deleted" else event.values == [""]
-    return -has_left
+    ended_without_holder = event.values == [""]
+    return -1 if ended_without_holder else 0
 
 
 def session_of(event: EventSummary) -> str:
     """Return the instance whose activity an event shows, or ''."""
     if event.type in CAUSED or event.values == ["Interrupt"]:
         return event.actor
-    # Others can cause these events.
-    return event.values[0] if event.values and event.type.startswith(("approval.", "instance.")) else ""
+    if event.values and event.type.startswith(("approval.", "instance.")):
+        # The actor can be someone else, so use the instance id from the payload.
+        return event.values[0]
+    return ""
 
 
 class SessionSlots:
+    """One session's timeline: the activity bits and call counts of each slot in the last 30 minutes."""
+
     def __init__(self) -> None:
         self._newest = 0
         self._running = 0  # the bits from the last event until the next one, or THINKING
@@ -197,13 +212,14 @@ class SessionSlots:
                 self._running = WORKED if event.type == "task.claimed" else THINKING
 
     def _count(self, bits: int) -> None:
+        """Set activity bits in the newest slot, and increment the counter of each of them."""
         self._bits.set_bits(self._newest, bits)
         for bit, counts in self._counts.items():
             if bits & bit:
                 counts.add(self._newest, 1)
 
     def _bits_until(self, slot: int) -> int:
-        """Return what the session did between the last event and a slot."""
+        """Return the activity bits for the time between the last event and `slot`."""
         bits = self._running
         if bits == THINKING:
             bits = WORKED if slot - self._newest <= THINKING_SLOTS else 0
@@ -215,17 +231,18 @@ class SessionSlots:
     def spans(self, now_ms: int, part: int = 0) -> list[ActivitySpan]:
         """Return what the session did until now; with `part`, only the slots in which this bit is set."""
         now = max(now_ms // SLOT_MS, self._newest)
-        found: list[ActivitySpan] = []
+        spans: list[ActivitySpan] = []
         begin = now + 1 - SLOTS
         for bits, group in groupby(self._bits.until(now, self._bits_until(now))):
             end = begin + len(list(group))
             state = _state_of(bits, part)
-            if state and found and (found[-1].state, found[-1].to_ms) == (state, begin * SLOT_MS):
-                found[-1].to_ms = end * SLOT_MS
+            continues_last_span = spans and spans[-1].state == state and spans[-1].to_ms == begin * SLOT_MS
+            if continues_last_span:
+                spans[-1].to_ms = end * SLOT_MS
             elif state:
-                found.append(ActivitySpan(state, begin * SLOT_MS, end * SLOT_MS))
+                spans.append(ActivitySpan(state, begin * SLOT_MS, end * SLOT_MS))
             begin = end
-        return found
+        return spans
 
     def parts(self, now_ms: int) -> list[TimelinePart]:
         """Return the edits, commands and questions."""
@@ -234,27 +251,35 @@ class SessionSlots:
 
 
 def _state_of(bits: int, part: int) -> State | None:
-    if part:
-        state: State = "asking" if part == ASKED else "denied" if bits & DENIED else "working"
-        return state if bits & part else None
-    return next((state for bit, state in STATES if bits & bit), None)
+    """Return the state to show for a slot's bits. If `part` is a bit, slots without that bit have no state."""
+    if not part:
+        return next((state for bit, state in STATES if bits & bit), None)
+    if not bits & part:
+        return None
+    if part == ASKED:
+        return "asking"
+    return "denied" if bits & DENIED else "working"
 
 
 class WorkspaceActivity:
-    """Contains the events from `known_from_ms` to `known_to_ms`, or until now if `is_complete`.
+    """A workspace's event counts, and the timelines of its most recently active sessions.
 
-    Of the sessions, the last active ones are kept.
+    They cover the events from `known_from_ms` to `known_to_ms`, or until now if `is_complete`.
     """
 
     def __init__(self) -> None:
         self.position = ""
-        self.now_ms = self.known_from_ms = self.known_to_ms = self.pending = 0
+        self.now_ms = 0
+        self.known_from_ms = 0
+        self.known_to_ms = 0
+        self.pending = 0
         self.is_complete = False
-        self.used_s, self.is_wanted = 0.0, False  # see `ActivityReader`
+        self.used_s = 0.0  # the monotonic time of the last request
+        self.is_wanted = False  # whether `ActivityReader` must read the log again
         self.counts = EventCounts()
         self.sessions: dict[str, SessionSlots] = {}
         self._series: dict[str, Series] = {}
-        self._series_state: tuple[str, bool, int] | None = None
+        self._series_cache_key: tuple[str, bool, int] | None = None
 
     def add(self, summary: LogSummary) -> None:
         """Add the events that follow those added before."""
@@ -262,12 +287,17 @@ class WorkspaceActivity:
         if not self.position:
             self.known_from_ms = summary.now_ms - WINDOW_MS
         if trimmed > parse_position(self.position):
-            self.known_from_ms = max(self.known_from_ms, trimmed[0] + 1)
+            # Events were deleted before they were read.
+            trimmed_ms, _ = trimmed
+            self.known_from_ms = max(self.known_from_ms, trimmed_ms + 1)
         for event in summary.events:
             self.counts.add(event)
             self._add_to_session(event)
-        self.now_ms, self.position, self.pending = summary.now_ms, summary.position, summary.pending
-        self.known_to_ms, self.is_complete = parse_position(summary.position)[0], not summary.has_more
+        self.now_ms = summary.now_ms
+        self.position = summary.position
+        self.pending = summary.pending
+        self.known_to_ms, _ = parse_position(summary.position)
+        self.is_complete = not summary.has_more
 
     def _add_to_session(self, event: EventSummary) -> None:
         name = session_of(event)
@@ -275,18 +305,20 @@ class WorkspaceActivity:
             return
         session = self.sessions.pop(name) if name in self.sessions else SessionSlots()
         session.add(event)
-        self.sessions[name] = session  # the last active one is the last one
+        self.sessions[name] = session  # inserted again, so the least recently active session comes first
         if len(self.sessions) > SESSIONS_MAX:
             del self.sessions[next(iter(self.sessions))]
 
     def series(self, now_ms: int) -> dict[str, Series]:
         """Return the series of `EventCounts` for each interval until now. `pending` is the number at its end."""
-        state = (self.position, self.is_complete, now_ms // SLOT_MS)
-        if self._series_state != state:
-            self._series_state, self._series = state, self._count(now_ms)
+        cache_key = (self.position, self.is_complete, now_ms // SLOT_MS)
+        if self._series_cache_key != cache_key:
+            self._series = self._compute_series(now_ms)
+            self._series_cache_key = cache_key
         return self._series
 
-    def _count(self, now_ms: int) -> dict[str, Series]:
+    def _compute_series(self, now_ms: int) -> dict[str, Series]:
+        """Return each series with one value per interval. An interval that was not read completely has None."""
         first_ms = (now_ms // SLOT_MS + 1) * SLOT_MS - WINDOW_MS
         known_to_ms = now_ms if self.is_complete else self.known_to_ms
         is_known = [
@@ -294,11 +326,13 @@ class WorkspaceActivity:
             for begin_ms in range(first_ms, first_ms + WINDOW_MS, INTERVAL_MS)
         ]
         counts = self.counts.intervals(now_ms)
-        changes = counts["pending"]
+        # Convert the changes of `pending` to totals: start with the current total, and undo one interval at a time.
         pending = self.pending
-        for at in reversed(range(INTERVALS)):
-            pending, changes[at] = max(pending - changes[at], 0), pending
+        for interval in reversed(range(INTERVALS)):
+            change = counts["pending"][interval]
+            counts["pending"][interval] = pending
+            pending = max(pending - change, 0)
         return {
-            name: [value if known else None for value, known in zip(each, is_known, strict=True)]
-            for name, each in counts.items()
+            name: [value if known else None for value, known in zip(values, is_known, strict=True)]
+            for name, values in counts.items()
         }
