@@ -1,1 +1,1 @@
-"""One queue for every question: tool calls of all agents that wait for the approval of a person."""
+"""The approval queue: tool calls of all agents that wait for a user's approval."""

@@ -64,7 +64,7 @@ class ApprovalRequested(EventPayload):
 
 
 class ApprovalAnswered(EventPayload):
-    """The answer of a person. With `remembered`, it also covers later calls."""
+    """A user's answer. With `remembered`, it also covers later calls."""
 
     instance_id: str
     state: QuestionState
@@ -87,14 +87,16 @@ class ApprovalRevoked(EventPayload):
 
 
 EVENTS = (
-    EventType("approval.requested", "a tool call waits for the approval of a person", ApprovalRequested),
-    EventType("approval.answered", "a person allowed or denied a tool call", ApprovalAnswered),
+    EventType("approval.requested", "a tool call waits for a user's approval", ApprovalRequested),
+    EventType("approval.answered", "a user allowed or denied a tool call", ApprovalAnswered),
     EventType("approval.closed", "a question needs no answer any more", ApprovalClosed),
     EventType("approval.revoked", "a remembered answer was revoked", ApprovalRevoked),
 )
 
 
 class _StoredAnswer(msgspec.Struct, rename="camel"):
+    """A remembered answer as the store keeps it. `session` is '' if it covers all sessions."""
+
     state: model.QuestionState
     reason: str
     covers: str
@@ -124,7 +126,7 @@ class QuestionStore:
         return Change(position.decode(), _answer(*answer))
 
     async def take(self, origin: Origin, id_: str) -> model.Answer:
-        """Return the answer to a question. If the question is one of the actor's session, it then covers no other call.
+        """Return the answer to a question. If the caller's session asked it, the answer is used up.
 
         Raises:
             NotFound: there is no such question.
@@ -167,6 +169,8 @@ class QuestionStore:
     async def remembered(self, workspace: str, given_ms: str) -> list[model.AnswerInForce]:
         """Return the remembered answers."""
         *fields, now_ms = await self.connection.run(REMEMBERED, workspace, given_ms)
+        ids = fields[::2]
+        answers = map(_decode_answer, fields[1::2])
         return [
             model.AnswerInForce(
                 id=id_.decode(),
@@ -177,7 +181,7 @@ class QuestionStore:
                 instance_id=answer.session,
                 age_ms=max(now_ms - answer.at_ms, 0),
             )
-            for id_, answer in zip(fields[::2], map(_decode_answer, fields[1::2]), strict=True)
+            for id_, answer in zip(ids, answers, strict=True)
         ]
 
     async def list(self, workspace: str, given_ms: str) -> list[model.Question]:
@@ -195,7 +199,7 @@ class QuestionStore:
         ]
 
     async def answered(self, workspace: str, given_ms: str) -> Sequence[model.AnsweredCall]:
-        """Return the calls that a person allowed or denied in the last hour, at most 20."""
+        """Return the calls that a user allowed or denied in the last hour, at most 20."""
         return [
             model.AnsweredCall(
                 id=id_.decode(),
@@ -218,37 +222,38 @@ def _answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model.Answe
 async def request_(
     request: model.RequestApproval, context: Context, questions: QuestionStore, checkouts: CheckoutFinder
 ) -> model.Answer:
-    """Ask a person whether a tool call may run. The hooks of agents do this, and then call `approval.wait`.
+    """Ask a user whether a tool call may run. The hooks of agents do this, and then call `approval.wait`.
 
-    An equal call of the session returns the same question, or the answer that nobody has received yet. The answer to a
-    program covers only its own requests, and no call that the guard asks about.
+    Repeating a call in the same session returns its open question, or its unused answer. An answer to a request made
+    through the API covers only such requests, never a call that the guard asks about.
     """
     call = ToolCall(request.tool, request.params, cwd=request.cwd or "/")
     folder = folder_of(call) or "/"
     files = [posixpath.join(folder, path) for path in paths_of(call) if isinstance(path, str)][:FILES_MAX]
     try:
-        shown = await _describe_in_thread(call)
+        description = await _describe_in_thread(call)
         # Unlike `locate_files`, this also resolves a symbolic link in place of the file.
-        directory, *located = await checkouts.locate([folder, *files], context.caller.host)
+        directory, *file_locations = await checkouts.locate([folder, *files], context.caller.host)
     except ThreadsBusy:
         raise Unavailable("the server is busy, or the disk of the call does not respond; repeat it later") from None
-    # An agent could otherwise ask with a reason of its own before it runs the call.
-    rule_id = f"request {request.rule_id}" if context.caller.transport else request.rule_id
-    covered = find_coverage(call, rule_id, directory, located, context.identity.member)
+    # API requests get separate rule ids. Otherwise an agent could have a call approved in advance, with a false reason.
+    is_api_request = bool(context.caller.transport)
+    rule_id = f"request {request.rule_id}" if is_api_request else request.rule_id
+    coverage = find_coverage(call, rule_id, directory, file_locations, context.identity.member)
     question = model.AskedCall(
         agent=request.agent,
         repository=show_directory(directory) if directory.name else posixpath.basename(directory.path) or "/",
         cwd=folder,
         tool=request.tool,
-        call=shown,
+        call=description,
         reason=masked(request.reason),
-        covers=covered.covers,
-        rule_id=UNSET if context.caller.transport else request.rule_id or UNSET,
+        covers=coverage.covers,
+        rule_id=request.rule_id if request.rule_id and not is_api_request else UNSET,
         because=masked(request.because) or UNSET,
         allow_also=masked(request.allow_also) or UNSET,
         member=context.identity.member or UNSET,
     )
-    return context.record_change(await questions.request(context.origin(), question, covered))
+    return context.record_change(await questions.request(context.origin(), question, coverage))
 
 
 @handler("approval.wait", right="work", policy=UNLIMITED)
@@ -277,7 +282,7 @@ async def close(request: model.CloseQuestion, context: Context, questions: Quest
 
 @handler("approval.answer", right="answer", policy=UNLIMITED)
 async def answer_(request: model.AnswerQuestion, context: Context, questions: QuestionStore) -> model.AnsweredQuestion:
-    """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
+    """Allow or deny a tool call that waits for an approval. Only an operator answers for another user."""
     return context.record_change(await questions.answer(context.origin(), request))
 
 
@@ -285,10 +290,10 @@ async def answer_(request: model.AnswerQuestion, context: Context, questions: Qu
 async def list_(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.QuestionList:
-    """List the tool calls that wait for the approval of a person, oldest first."""
+    """List the tool calls that wait for a user's approval, oldest first."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = await asyncio.gather(*(questions.list(name, context.given_ms) for name in names))
-    return model.QuestionList(sorted(chain(*found), key=lambda each: -each.age_ms))
+    per_workspace = await asyncio.gather(*(questions.list(name, context.given_ms) for name in names))
+    return model.QuestionList(sorted(chain(*per_workspace), key=lambda question: -question.age_ms))
 
 
 @handler("approval.revoke", right="person", policy=UNLIMITED)
@@ -303,18 +308,18 @@ async def list_remembered(
 ) -> model.AnswerList:
     """List the answers that cover later calls, newest first."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = await asyncio.gather(*(questions.remembered(name, context.given_ms) for name in names))
-    return model.AnswerList(sorted(chain(*found), key=lambda each: each.age_ms))
+    per_workspace = await asyncio.gather(*(questions.remembered(name, context.given_ms) for name in names))
+    return model.AnswerList(sorted(chain(*per_workspace), key=lambda answer: answer.age_ms))
 
 
 @handler("approval.list_answered", right="read", changes=False)
 async def list_answered(
     request: model.ListRequest, context: Context, questions: QuestionStore, workspaces: Workspaces
 ) -> model.AnsweredCallList:
-    """List the calls that a person allowed or denied in the last hour, at most 20 of a workspace, newest first."""
+    """List the calls that a user allowed or denied in the last hour, at most 20 of a workspace, newest first."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = await asyncio.gather(*(questions.answered(name, context.given_ms) for name in names))
-    return model.AnsweredCallList(sorted(chain(*found), key=lambda each: each.age_ms))
+    per_workspace = await asyncio.gather(*(questions.answered(name, context.given_ms) for name in names))
+    return model.AnsweredCallList(sorted(chain(*per_workspace), key=lambda call: call.age_ms))
 
 
 COMMANDS = (request_, wait, close, answer_, list_, revoke, list_answered, list_remembered)

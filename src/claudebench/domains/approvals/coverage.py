@@ -1,4 +1,4 @@
-"""Which calls an answer covers, as hashes for the comparison and as text for the person who answers.
+"""Which calls an answer covers, as hashes for the comparison and as text for the user who answers.
 
 An answer for a session or for always covers these calls, if the same rule asks about them:
 
@@ -45,16 +45,16 @@ class Coverage(NamedTuple):
 def find_coverage(
     call: ToolCall, rule_id: str, directory: FileLocation, files: Sequence[FileLocation], member: str = ""
 ) -> Coverage:
-    """Return what the answers to a call cover.
+    """Return which calls an answer to `call` would cover, for each scope: once, session and always.
 
     Args:
         call: the call.
         rule_id: the rule that asks.
         directory: where the call runs.
         files: the files that it writes.
-        member: the person whose agent asks. An answer never covers the agents of another one.
+        member: the member whose agent asks. An answer never covers another member's agents.
     """
-    exact = identify_call(call)
+    call_identity = identify_call(call)
     kind = kind_of(call.tool, call.params)
     by_all = f"{BY_ALL} of {member}" if member else BY_ALL
 
@@ -62,47 +62,53 @@ def find_coverage(
         return sha256(_encode((rule_id, kind, *parts)) + member.encode()).hexdigest()
 
     if kind == "shell":
-        in_session = always = digest(directory.repository, directory.path, exact)
-        line = (
-            f"exactly `{_shorten('; '.join(lines_of(call.params)), language_of(call))}` in {show_directory(directory)}"
-        )
+        always_hash = digest(directory.repository, directory.path, call_identity)
+        session_hash = always_hash
+        command = _shorten("; ".join(lines_of(call.params)), language_of(call))
+        line = f"exactly `{command}` in {show_directory(directory)}"
         covers = Covers(line, line + by_all)
     elif kind == "write" and files:
-        places = sorted({(each.repository, each.path) for each in files})
-        always = digest(call.tool, places)
-        names = _shorten(", ".join(sorted({each.path for each in files})))
-        if directory.name and all(each.checkout == directory.checkout for each in files):
-            in_session = digest(call.tool, directory.checkout)
-            in_checkout = f"{call.tool} of all files in {directory.name}"
+        places = sorted({(file.repository, file.path) for file in files})
+        always_hash = digest(call.tool, places)
+        names = _shorten(", ".join(sorted({file.path for file in files})))
+        if directory.name and all(file.checkout == directory.checkout for file in files):
+            session_hash = digest(call.tool, directory.checkout)
+            session_text = f"{call.tool} of all files in {directory.name}"
         else:
-            in_session = always
-            in_checkout = f"{call.tool} of {names}"
-        covers = Covers(in_checkout, f"{call.tool} of {names} in {show_directory(directory)}{by_all}")
+            session_hash = always_hash
+            session_text = f"{call.tool} of {names}"
+        covers = Covers(session_text, f"{call.tool} of {names} in {show_directory(directory)}{by_all}")
     else:
-        in_session = always = digest(call.tool)
+        always_hash = digest(call.tool)
+        session_hash = always_hash
         covers = Covers(f"every call of {call.tool}", f"every call of {call.tool}{by_all}")
-    return Coverage(digest(call.tool, call.cwd, exact), in_session, always, covers)
+    return Coverage(digest(call.tool, call.cwd, call_identity), session_hash, always_hash, covers)
 
 
 def show_directory(location: FileLocation) -> str:
-    """Return a directory for people: `shop/web` in a repository, else the absolute path."""
+    """Return a directory's display name: `shop/web` in a repository, otherwise the absolute path."""
     return "/".join(filter(None, (location.name, location.path)))
 
 
 def describe_call(call: ToolCall) -> str:
-    """Return a whole call for the person who decides about it, with secrets masked and control characters escaped.
+    """Return a whole call for the user who decides about it, with secrets masked and control characters escaped.
 
     Raises:
-        LimitReached: the call is too long. Nobody may approve it from a part.
+        LimitReached: the call is too long to show. Users must not approve a call that they see only in part.
     """
-    if len(_encode(call.params)) > CALL_MAX or len(text := _escape_controls(_describe(call))) > CALL_MAX:
-        raise LimitReached(f"a question shows at most {CALL_MAX} characters; split the call", reason="call")
-    return text
+    if len(_encode(call.params)) <= CALL_MAX:
+        text = _escape_controls(_describe(call))
+        if len(text) <= CALL_MAX:
+            return text
+    raise LimitReached(f"a question shows at most {CALL_MAX} characters; split the call", reason="call")
 
 
 def _describe(call: ToolCall) -> str:
+    """Return a call's command lines, or its tool and paths, followed by its other parameters. Secrets are masked."""
     params = call.params if isinstance(call.params, dict) else {"input": call.params}
-    if kind_of(call.tool, call.params) == "shell" and (lines := lines_of(call.params)):
+    is_shell = kind_of(call.tool, call.params) == "shell"
+    lines = lines_of(call.params) if is_shell else None
+    if lines:
         known = {*LINE_FIELDS, *FOLDER_FIELDS, *NOTE_FIELDS}
         options = {name: value for name, value in params.items() if name not in known and [value] != lines}
         text = "\n".join(masked(line, language_of(call)) for line in lines)
@@ -113,16 +119,21 @@ def _describe(call: ToolCall) -> str:
 
 
 def _list_values(value: Any) -> str:
-    """Return what follows the name of a JSON value: its text, or an indented line `name: value` for each member."""
+    """Format a JSON value like YAML, to follow `name:`. Objects, lists and multi-line texts become indented lines."""
     if isinstance(value, (dict, list)):
         members = value.items() if isinstance(value, dict) else enumerate(value, 1)
-        return "".join(f"\n{name}:{_list_values(each)}" for name, each in members).replace("\n", "\n  ")
-    text = value if isinstance(value, str) else _encode(value).decode()
-    return f"\n{text}".replace("\n", "\n  ") if "\n" in text else f" {text}"
+        block = "".join(f"\n{name}:{_list_values(member)}" for name, member in members)
+    else:
+        text = value if isinstance(value, str) else _encode(value).decode()
+        if "\n" not in text:
+            return f" {text}"
+        block = f"\n{text}"
+    return block.replace("\n", "\n  ")
 
 
 def _escape_controls(text: str) -> str:
-    return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
+    """Replace unprintable characters, except newline and tab, with their Python escape sequences."""
+    return "".join(char if char.isprintable() or char in "\n\t" else repr(char)[1:-1] for char in text)
 
 
 def _shorten(text: str, language: Language | None = None) -> str:

@@ -24,7 +24,7 @@ AnswerId = Annotated[
 
 
 class RequestApproval(EmptyRequest):
-    """approval.request."""
+    """A request for a user's approval of a tool call."""
 
     tool: Annotated[str, Meta(min_length=1, max_length=256, description="Name of the tool, such as Bash")]
     params: Annotated[Any, Meta(description="Parameters of the tool call")]
@@ -40,21 +40,21 @@ class RequestApproval(EmptyRequest):
 
 
 class WaitForAnswer(EmptyRequest):
-    """approval.wait."""
+    """A request to wait for the answer to a question."""
 
     id: QuestionId
     timeout_ms: Annotated[int, Meta(ge=0, le=WAIT_MAX_MS, description="How long to wait for the answer")] = 300_000
 
 
 class CloseQuestion(EmptyRequest):
-    """approval.close."""
+    """A request to remove a question from the queue without an answer."""
 
     id: QuestionId
     reason: Annotated[str, Meta(min_length=1, max_length=200, description="Why nobody needs to answer any more")]
 
 
 class Covers(msgspec.Struct):
-    """What an answer covers besides the call itself, if it applies to the session or always."""
+    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`."""
 
     session: str
     always: str
@@ -84,17 +84,17 @@ class Answer(msgspec.Struct, rename="camel"):
 
     id: str
     state: QuestionState
-    reason: Annotated[str, Meta(description="What the person wrote, or why the question was closed")]
+    reason: Annotated[str, Meta(description="What the user wrote, or why the question was closed")]
     age_ms: Annotated[int, Meta(description="How long an open question has waited")]
 
 
 class AnswerQuestion(EmptyRequest):
-    """approval.answer."""
+    """A request to allow or deny a waiting tool call."""
 
     id: QuestionId
     decision: Annotated[Verdict, Meta(description="Whether the call may run")]
     scope: Annotated[
-        Scope, Meta(description="Give the same answer to such calls of this session, or of all agents of its person")
+        Scope, Meta(description="Give the same answer to such calls of this session, or of all agents of its user")
     ] = "once"
     reason: Annotated[str, Meta(max_length=1000, description="A text for the agent")] = ""
 
@@ -116,7 +116,7 @@ class AnsweredQuestion(msgspec.Struct):
 
 
 class RevokeAnswer(EmptyRequest):
-    """approval.revoke."""
+    """A request to delete a remembered answer."""
 
     id: AnswerId
 
@@ -145,7 +145,7 @@ class AnswerList(msgspec.Struct):
 
 
 class ListRequest(EmptyRequest):
-    """approval.list, approval.list_answered and approval.list_remembered."""
+    """A request to list open questions, answered calls or remembered answers."""
 
     all_workspaces: AllWorkspaces = False
 
@@ -166,7 +166,7 @@ class QuestionList(msgspec.Struct):
 
 
 class AnsweredCall(msgspec.Struct, rename="camel"):
-    """A call that a person allowed or denied `ageMs` ago.
+    """A call that a user allowed or denied `ageMs` ago.
 
     `remembered` is the id of an answer that covers further calls, as long as it is in force, else ''.
     """

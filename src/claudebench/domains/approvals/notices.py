@@ -36,12 +36,15 @@ _warn = ThrottledLog.to_log("warning")
 
 @dataclass(slots=True)
 class DesktopNotices:
-    """Each question causes at most one notification, and several that are due at once cause one together."""
+    """The background job that shows desktop notifications for waiting questions.
+
+    Each question is reported once. Questions that become due together share one notification.
+    """
 
     store: QuestionStore
     workspaces: Workspaces
     given_ms: Callable[[], str]
-    _shown: set[tuple[str, str]] = field(default_factory=set)
+    _shown: set[tuple[str, str]] = field(default_factory=set)  # workspace and question id
 
     async def run(self) -> None:
         await every(CHECK_EVERY_S, self.check, self.workspaces.connection.idle.sleep)
@@ -49,13 +52,17 @@ class DesktopNotices:
     async def check(self) -> None:
         """Show a notification for the questions that are due since the last check."""
         names = await self.workspaces.recently_changed(OWN_AGENT)
-        found = await asyncio.gather(*(self.store.list(name, self.given_ms()) for name in names))
-        listed = [each for questions in found for each in questions if not each.member]  # this is the owner's desktop
-        due = {(each.workspace, each.id): each for each in listed if each.age_ms >= NOTIFY_AFTER_MS}
-        if len(listed) > len(due):  # the others become due without a write
+        per_workspace = await asyncio.gather(*(self.store.list(name, self.given_ms()) for name in names))
+        # This is the owner's desktop, so skip the questions of other members.
+        waiting = [question for questions in per_workspace for question in questions if not question.member]
+        due = {
+            (question.workspace, question.id): question for question in waiting if question.age_ms >= NOTIFY_AFTER_MS
+        }
+        if len(waiting) > len(due):  # the others become due without a write that would wake the server
             self.workspaces.connection.idle.wake()
-        if new := [question for key, question in due.items() if key not in self._shown]:
-            await show_notification(*describe_questions(new))
+        unreported = [question for key, question in due.items() if key not in self._shown]
+        if unreported:
+            await show_notification(*describe_questions(unreported))
         self._shown = set(due)
 
 
@@ -66,8 +73,10 @@ def describe_questions(questions: list[Question]) -> tuple[str, str]:
     if len(questions) > 1:
         title = f"{len(questions)} calls of agents wait for your approval"
     call = " ".join(first.call.split())  # further lines would push the reason out of the notification
-    call = f"{call[:CALL_SHOWN]}... (cut off)" if call[CALL_SHOWN:] else call
-    return title, f"{call}\n{' '.join(first.reason.split())}\nclaudebench approval list"
+    if len(call) > CALL_SHOWN:
+        call = f"{call[:CALL_SHOWN]}... (cut off)"
+    reason = " ".join(first.reason.split())
+    return title, f"{call}\n{reason}\nclaudebench approval list"
 
 
 async def show_notification(title: str, text: str) -> None:

@@ -1,12 +1,15 @@
--- answered: returns the questions that a person answered in the last hour, newest question first.
+-- answered: returns the questions that a user answered in the last hour, newest question first.
 --
 -- uses  clock
 -- KEYS  meta question remembered
 -- ARGV  given_ms
 -- Returns {id, actor, call, answer, ms since then, remembered answer or ''}, for at most ANSWERED_MAX of the
 -- SCANNED_MAX newest questions. A remembered answer that was revoked is ''.
-local ANSWERED_MAX, SCANNED_MAX, HOUR_MS = 20, 100, 3600000
-local newest, reply = tonumber(redis.call('HGET', k_meta, 'questionSeq') or 0), {}
+local ANSWERED_MAX = 20
+local SCANNED_MAX = 100
+local HOUR_MS = 3600000
+local newest = tonumber(redis.call('HGET', k_meta, 'questionSeq') or 0)
+local reply = {}
 for number = newest, math.max(newest - SCANNED_MAX, 0) + 1, -1 do
   local id = 'q-' .. number
   local actor, call, answer, answered_ms, remembered =

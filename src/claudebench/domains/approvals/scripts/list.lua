@@ -5,9 +5,12 @@
 -- ARGV  given_ms
 -- Returns {id, actor, call, age in ms} for each question, oldest first.
 local LISTED_MAX = 1000
-local found, reply = redis.call('ZRANGE', k_questions, 0, LISTED_MAX - 1, 'WITHSCORES'), {}
-for at = 1, #found, 2 do
-  local kept = redis.call('HMGET', k_question(found[at]), 'actor', 'call')
-  reply[#reply + 1] = {found[at], kept[1], kept[2], math.max(now_ms - found[at + 1], 0)}
+local ids_and_times = redis.call('ZRANGE', k_questions, 0, LISTED_MAX - 1, 'WITHSCORES')
+local reply = {}
+for at = 1, #ids_and_times, 2 do
+  local id = ids_and_times[at]
+  local asked_ms = ids_and_times[at + 1]
+  local actor, call = unpack(redis.call('HMGET', k_question(id), 'actor', 'call'))
+  reply[#reply + 1] = {id, actor, call, math.max(now_ms - asked_ms, 0)}
 end
 return reply
