@@ -54,6 +54,8 @@ class AppExport(NamedTuple):
 
 @dataclass(slots=True)
 class LoadedApps:
+    """Everything that the server's apps declare. `scripts` has each store class's Lua scripts by name."""
+
     commands: list[CommandSpec] = field(default_factory=list)
     hooks: list[Callable[..., Any]] = field(default_factory=list)
     subscribers: list[Subscriber] = field(default_factory=list)
@@ -109,13 +111,14 @@ def _unique_exports(exports: Iterable[AppExport]) -> Iterator[AppExport]:
 
 
 def _find_exports(names: str, is_hook: Callable[[object], bool]) -> Iterator[AppExport]:
+    """Import the comma-separated apps in `names`, then all entry points, and yield what they declare."""
     for name in filter(None, map(str.strip, names.split(","))):
         source = f"--app {name}"
         module_name = _add_package(Path(name).resolve(), source) if is_path(name) else name
         _check_module(module_name, source)
         module = _import(lambda name=module_name: import_module(name), source)  # type: ignore[misc]
         yield from _exports_of(module, source, is_hook)
-    for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP), key=lambda each: each.name):
+    for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP), key=lambda entry_point: entry_point.name):
         source = _describe_entry_point(entry_point)
         yield from _exports_of(_import(entry_point.load, source), source, is_hook)
 
@@ -146,7 +149,8 @@ def _load_file(name: str, file: Path) -> None:
     spec = spec_from_file_location(name, file)
     assert spec
     assert spec.loader
-    module = sys.modules[name] = module_from_spec(spec)
+    module = module_from_spec(spec)
+    sys.modules[name] = module
     spec.loader.exec_module(module)
 
 
@@ -163,6 +167,7 @@ def _describe_entry_point(entry_point: EntryPoint) -> str:
 
 
 def _import(load: Callable[[], Any], source: str) -> Any:
+    """Call `load`, and convert any failure to a SettingsError that names the app."""
     try:
         return load()
     except (Exception, SystemExit) as error:
@@ -180,7 +185,7 @@ def _exports_of(target: Any, source: str, is_hook: Callable[[object], bool]) -> 
         values = [
             value for value in vars(target).values() if _is_declared(value, is_hook) and _is_defined_in(target, value)
         ]
-        if all(isinstance(value, type) for value in values):
+        if all(isinstance(value, type) for value in values):  # there are only store classes, or nothing
             raise SettingsError(f"{source}: declares nothing with @handler, @hook or @on")
     else:
         values = list(target) if isinstance(target, (list, tuple)) else [target]
@@ -193,13 +198,13 @@ def _exports_of(target: Any, source: str, is_hook: Callable[[object], bool]) -> 
 
 
 def _is_declared(value: Any, is_hook: Callable[[object], bool]) -> bool:
+    """Return whether a value is a command, a store class, a hook or a subscriber."""
     with suppress(Exception):  # any attribute access on a third-party value may raise
         is_store = isinstance(value, type) and issubclass(value, AppStore) and value is not AppStore
-        return (
-            isinstance(value, CommandSpec)
-            or is_store
-            or (callable(value) and (is_hook(value) or bool(find_declaration(value))))
-        )
+        if is_store or isinstance(value, CommandSpec):
+            return True
+        if callable(value):
+            return is_hook(value) or bool(find_declaration(value))
     return False
 
 
@@ -213,6 +218,7 @@ def _is_defined_in(module: ModuleType, value: Any) -> bool:
 def _add_command(
     apps: LoadedApps, command: CommandSpec, source: str, sources: dict[str, str], reserved: Collection[str]
 ) -> None:
+    """Validate a command and add it to `apps`. `sources` maps the commands added so far to their origins."""
     if command.name in sources:
         raise SettingsError(
             f"{source}: {command.name} is declared twice: {_qualified_name(command)}, and in {sources[command.name]}"
@@ -274,6 +280,7 @@ def reserved_domains(names: Iterable[str]) -> frozenset[str]:
 
 
 def _check_types(command: CommandSpec, source: str) -> None:
+    """Raise SettingsError unless the command's request and result types have a JSON decoder and schema."""
     try:
         for type_ in (command.input, command.output):
             msgspec.json.Decoder(type_)

@@ -69,12 +69,14 @@ _CLOSE = frozenset(")]}")
 
 
 class LuaToken(NamedTuple):
+    """A token of a Lua script. `kind` is `name`, `number`, `text` (a quoted string) or `sign` (any other character)."""
+
     kind: str
     text: str
 
 
 class AppLuaScope(NamedTuple):
-    """What the scripts of an app may name: its keys, with the app's prefix, and its events."""
+    """The keys, with the app's prefix, and the events that an app's scripts may use."""
 
     app: str
     keys: Mapping[str, Key]
@@ -102,10 +104,13 @@ def read_script(name: str, text: str, scope: AppLuaScope) -> LuaSource:
 
 
 def _tokenize(name: str, code: str) -> Iterator[LuaToken]:
+    """Yield the tokens of the script `name`, without comments and white space."""
     for match in _TOKEN.finditer(code):
         kind = match.lastgroup or ""
-        if kind in {"comment", "sign"} and (bracket := _LONG_BRACKET.match(code, match.start())):
-            raise ScriptError(f"{name}.lua: long brackets {bracket[0]} are not supported; use a quoted string")
+        if kind in {"comment", "sign"}:
+            bracket = _LONG_BRACKET.match(code, match.start())
+            if bracket:
+                raise ScriptError(f"{name}.lua: long brackets {bracket[0]} are not supported; use a quoted string")
         if match[0] in {"'", '"'}:
             raise ScriptError(f"{name}.lua: unterminated string")
         if kind not in {"comment", "space"}:
@@ -124,6 +129,7 @@ def _check_header(source: LuaSource) -> None:
 
 
 def _check_name(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScope) -> None:
+    """Check how the script `name` uses the identifier at `tokens[index]`."""
     text = tokens[index].text
     if text in _FORBIDDEN.split():
         raise ScriptError(f"{name}.lua: apps cannot use {text}; write a key as k_<name>")
@@ -136,6 +142,7 @@ def _check_name(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScop
 
 
 def _check_redis(name: str, tokens: list[LuaToken], index: int) -> None:
+    """Check that the `redis` at `tokens[index]` begins a harmless helper, or an allowed command on the app's keys."""
     member = _text_at(tokens, index + 2) if _text_at(tokens, index + 1) == "." else ""
     if member in _ALLOWED_MEMBERS:
         return
@@ -152,12 +159,15 @@ def _check_redis(name: str, tokens: list[LuaToken], index: int) -> None:
         count = max(len(arguments), 1)
     for position in range(count):
         if position >= len(arguments) or not _is_key(arguments[position]):
-            found = " ".join(token.text for token in arguments[position]) if position < len(arguments) else "nothing"
-            raise ScriptError(f"{name}.lua: {command} needs a key of the app, written k_<name>, not {found}")
+            actual = " ".join(token.text for token in arguments[position]) if position < len(arguments) else "nothing"
+            raise ScriptError(f"{name}.lua: {command} needs a key of the app, written k_<name>, not {actual}")
 
 
 def _check_emit(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScope) -> None:
-    if _text_at(tokens, index + 1) != "(" or not (first := _arguments(tokens, index + 2)[0]) or first[0].kind != "text":
+    """Check that the `emit` at `tokens[index]` is a call whose first argument is a declared event, as a literal."""
+    is_call = _text_at(tokens, index + 1) == "("
+    first = _arguments(tokens, index + 2)[0] if is_call else []
+    if not first or first[0].kind != "text":
         raise ScriptError(f"{name}.lua: the event of emit must be a quoted string, such as 'x.{scope.app}.<fact>'")
     if len(first) != 1 or first[0].text[1:-1] not in scope.events:
         event = "".join(token.text for token in first)
@@ -166,16 +176,20 @@ def _check_emit(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScop
 
 def _check_parts(name: str, key: str, parts: list[list[LuaToken]]) -> None:
     # The script loader splits key parts at commas and brackets, also inside strings.
-    if any(token.kind == "text" and set("(),") & set(token.text) for part in parts for token in part):
+    strings = [token.text for part in parts for token in part if token.kind == "text"]
+    if any(set("(),") & set(string) for string in strings):
         raise ScriptError(f"{name}.lua: a string in the parts of {key} has a bracket or comma; assign it to a local")
 
 
 def _is_key(argument: list[LuaToken]) -> bool:
+    """Return whether an argument is exactly `k_name` or `k_name(parts)`, without further parentheses."""
     if not argument or argument[0].kind != "name" or not argument[0].text.startswith("k_"):
         return False
-    return len(argument) == 1 or (
-        argument[1].text == "(" and argument[-1].text == ")" and not any(token.text in "()" for token in argument[2:-1])
-    )
+    if len(argument) == 1:
+        return True
+    is_call = argument[1].text == "(" and argument[-1].text == ")"
+    has_inner_parentheses = any(token.text in "()" for token in argument[2:-1])
+    return is_call and not has_inner_parentheses
 
 
 def _arguments(tokens: list[LuaToken], start: int) -> list[list[LuaToken]]:
@@ -190,10 +204,12 @@ def _arguments(tokens: list[LuaToken], start: int) -> list[list[LuaToken]]:
         if token.kind == "sign" and token.text == "," and not depth:
             arguments.append([])
             continue
-        depth += token.kind == "sign" and token.text in _OPEN
+        if token.kind == "sign" and token.text in _OPEN:
+            depth += 1
         arguments[-1].append(token)
     return arguments
 
 
 def _text_at(tokens: list[LuaToken], index: int) -> str:
+    """Return a token's text, or '' if the token is a string literal or the index is out of range."""
     return tokens[index].text if 0 <= index < len(tokens) and tokens[index].kind != "text" else ""

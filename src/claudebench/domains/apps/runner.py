@@ -69,6 +69,7 @@ def isolate_command(command: CommandSpec) -> CommandSpec:
 
 
 def _check_error(name: str, error: ClaudeBenchError) -> None:
+    """Raise AppHandlerError if a handler's error cannot be sent to the caller."""
     try:
         encoded = _encode((error.message, error.outcome, error.data, error.code, error.status))
         _error_decoder.decode(encoded)
@@ -79,6 +80,7 @@ def _check_error(name: str, error: ClaudeBenchError) -> None:
 
 
 def _check_result(name: str, result: Any, decode: Any) -> None:
+    """Raise AppHandlerError if a handler's result is too large or does not have its declared type."""
     try:
         encoded = _encode(result)
         if len(encoded) > RESULT_BYTES_MAX:
@@ -102,25 +104,28 @@ class _MonitoredCoroutine:
         self._own_cancels = 0
 
     def __await__(self) -> Generator[Any, Any, Any]:
+        """Drive the coroutine as `await` would, one step at a time, and close it if it ignores cancellation."""
         self._task = asyncio.current_task()
         step = self._coroutine.send
         value = None
         while True:
             started = perf_counter()
-            cancels = self._cancel_count()
+            cancels_before = self._cancel_count()
             try:
                 awaited = step(value)
             except StopIteration as end:
                 return end.value
             finally:
                 self._log_blocking(perf_counter() - started)
-                self._own_cancels = max(0, self._own_cancels + self._cancel_count() - cancels)
+                cancels_in_step = self._cancel_count() - cancels_before
+                self._own_cancels = max(0, self._own_cancels + cancels_in_step)
             try:
                 value = yield awaited
                 step = self._coroutine.send
             except BaseException as error:
-                if self._cancel_count() - self._own_cancels >= CANCELS_MAX:
-                    del step
+                outside_cancels = self._cancel_count() - self._own_cancels
+                if outside_cancels >= CANCELS_MAX:
+                    del step  # it refers to the coroutine, which `_close` must be able to free
                     self._close()
                     raise
                 value = error
@@ -151,7 +156,7 @@ class _MonitoredCoroutine:
         if not self.uncancel():
             return False
         try:
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # receives the CancelledError that may still be pending
         except asyncio.CancelledError:
             if self._cancel_count():
                 raise
@@ -161,7 +166,8 @@ class _MonitoredCoroutine:
         _log_ignored_cancel("an app handler ignored its cancellation", command=self._name)
         with suppress(Exception):  # it can ignore this, too
             self._coroutine.close()
-        del self._coroutine  # now, because it could run again when the server stops, and never end
+        # Finalising the coroutine runs it once more. Do that now: at shutdown, it might never end.
+        del self._coroutine
 
     def _cancel_count(self) -> int:
         return self._task.cancelling() if self._task else 0

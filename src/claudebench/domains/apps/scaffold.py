@@ -47,6 +47,7 @@ def _check_name(name: str, domains: Collection[str]) -> None:
 
 
 def _template_files(folder: Traversable, parents: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Yield the path components and the text of each template below a folder."""
     for file in sorted(folder.iterdir(), key=lambda file: file.name):
         if file.is_dir():
             yield from _template_files(file, (*parents, file.name))

@@ -144,6 +144,7 @@ def load_scripts(store: type[AppStore]) -> dict[str, LuaScript]:
 
 
 def _lua_scope(store: type[AppStore]) -> AppLuaScope:
+    """Validate a store class, and return the keys and events that its scripts may use."""
     if not APP_NAME.match(store.app):
         raise ScriptError(f"app = {store.app!r} must be a name of at most 40 letters, digits and _, such as 'notes'")
     if not isinstance(store.keys, (tuple, list)) or not isinstance(store.events, (tuple, list)):

@@ -74,6 +74,8 @@ class Subscriber:
 def _bind_handler(
     call: Callable[..., Any], types: Collection[Any], stores: Mapping[type, Any], runner: Callable[[], CommandRunner]
 ) -> Handler:
+    """Return an event handler that passes `call` the event, and one argument for each of `types`."""
+
     async def handle(event: Event, delivery: Delivery) -> None:
         arguments: list[Any] = []
         for type_ in types:
@@ -104,7 +106,8 @@ def read_subscriber(function: Callable[..., Any], source: str) -> Subscriber:
     assert on, "the loader passes declared functions only"
     location = f"{source}: {function.__module__}.{getattr(function, '__qualname__', '?')}"
     try:
-        hints, names = get_type_hints(function), list(inspect.signature(function).parameters)
+        hints = get_type_hints(function)
+        names = list(inspect.signature(function).parameters)
     except (NameError, TypeError, ValueError) as error:
         raise SettingsError(f"{location}: an annotation cannot be resolved: {error}") from None
     if not names or hints.get(names[0], Event) is not Event:
