@@ -105,13 +105,14 @@ async def tail(request: model.AuditTailRequest, context: Context, audit: AuditSe
     """Return the newest rows of the audit, or those after a given row."""
     writer = await audit.wait_for(context.workspace, request)
     chain = await writer.chain_state(context.workspace)
-    found = await writer.rows(context.workspace, request.after_seq, request.limit)
-    rows = list(_limit_bytes(found))
+    fetched_rows = await writer.rows(context.workspace, request.after_seq, request.limit)
+    rows = list(_limit_bytes(fetched_rows))
+    is_page_full = len(rows) < len(fetched_rows) or len(fetched_rows) == request.limit
     return model.AuditPage(
         context.workspace,
         rows,
         next_after_seq=rows[-1].seq if rows else request.after_seq or 0,
-        has_more=request.after_seq is not None and (len(rows) < len(found) or len(found) == request.limit),
+        has_more=request.after_seq is not None and is_page_full,
         key_ranges=list(chain.key_ranges),
         head=chain.head or UNSET,
     )
@@ -138,7 +139,9 @@ async def accept(
     findings = await audit.writer.check_head(context.workspace)
     head = await audit.writer.accept(context.workspace)
     context.has_changed = True
-    summaries = [AuditFindingSummary(each.kind, each.seq, each.to) for each in findings[:EVENT_FINDINGS_MAX]]
+    summaries = [
+        AuditFindingSummary(finding.kind, finding.seq, finding.to) for finding in findings[:EVENT_FINDINGS_MAX]
+    ]
     payload = _encode(AuditAccepted(head.seq, head.mac, request.reason, len(findings), summaries))
     (position,) = await log.append(context.origin(), "audit.accepted", "-", payload)
     context.position = position.decode()

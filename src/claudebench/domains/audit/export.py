@@ -44,6 +44,8 @@ _decode_row = msgspec.json.Decoder(AuditRow).decode
 
 
 class AuditExporter:
+    """Writes audit rows to a file as JSON lines or CSV."""
+
     def __init__(self, file: TextIO, format_: ExportFormat, workspace: str, chain: AuditChainState) -> None:
         """Write the header to `file`."""
         self._file = file
@@ -73,10 +75,11 @@ def verify_file(path: Path, keys: AuditKeys, report_progress: Callable[[int, int
     """
     try:
         with path.open(encoding="utf-8", newline="") as file:
-            if not (first := file.read(1)):
+            first_character = file.read(1)
+            if not first_character:
                 raise SettingsError(f"{path} is empty; it is not an export of the audit")
             file.seek(0)
-            header, rows = _read_json_lines(file) if first == "{" else _read_csv(file)
+            header, rows = _read_json_lines(file) if first_character == "{" else _read_csv(file)
             verifier = AuditChainVerifier(keys, header.workspace, head=header.head, key_ranges=header.key_ranges)
             for row in rows:
                 verifier.feed([row])
@@ -110,7 +113,9 @@ def _read_csv(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
 
     def rows() -> Iterator[AuditRow]:
         for number, line in enumerate(csv.DictReader(file), 2):
-            if {*line, *CALLER_COLUMNS} != set(COLUMNS) or None in line.values() or not line["seq"].isdigit():
+            has_columns = {*line, *CALLER_COLUMNS} == set(COLUMNS)
+            is_truncated = None in line.values()
+            if not has_columns or is_truncated or not line["seq"].isdigit():
                 raise _invalid_line(file, number, "it does not have the columns of an export")
             if line.pop("workspace") != workspace:
                 raise _invalid_line(file, number, "it belongs to another workspace than the first row")

@@ -40,7 +40,7 @@ TEXT_MAX = 200
 ITEMS_MAX = 32
 DEPTH_MAX = 6
 DONE = "done"
-CHECKPOINT = "checkpoint"  # as an action, it is no type of an event: those contain a dot
+CHECKPOINT = "checkpoint"  # a row's action; it cannot be mistaken for an event type, which contains a dot
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 _names_caller = re.compile(rb'"(?:role|machine|address)"').search
@@ -51,7 +51,7 @@ class AuditRow(msgspec.Struct, frozen=True, omit_defaults=True):
     """An event in the audit. `detail` is its payload as JSON, shortened and with masked secrets.
 
     `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature. `member`
-    and `machine` are those of the event. `address` is that of the client, unless it is the owner on this machine.
+    and `machine` come from the event. `address` is the client's address, unless it is the owner on this machine.
     """
 
     seq: int
@@ -111,7 +111,8 @@ def head_of(row: AuditRow) -> AuditHead:
 
 def key_at(key_ranges: Iterable[AuditKeyRange], seq: int) -> str:
     """Return the id of the key that signed a row, or '' if no range contains it."""
-    _, key = max(((each.seq, each.key) for each in key_ranges if each.seq <= seq), default=(0, ""))
+    earlier_ranges = ((key_range.seq, key_range.key) for key_range in key_ranges if key_range.seq <= seq)
+    _, key = max(earlier_ranges, default=(0, ""))
     return key
 
 
@@ -124,16 +125,15 @@ def build_rows(
 ) -> Iterator[AuditRow]:
     """Yield the rows of `events`, oldest first, which follow the row `after`.
 
-    A row that the store has already seen is signed with the same key as then, so that a restored database gets the same
-    rows again.
+    Rows up to the store's head are signed with their original key, so that a restored database gets identical rows.
     """
     seq = after.seq
     mac = after.mac
-    seen = chain.head.seq if chain.head else 0
-    current = keys.current
+    head_seq = chain.head.seq if chain.head else 0
+    current_key = keys.current
     for event in events:
         seq += 1
-        key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= seen else current
+        key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= head_seq else current_key
         role, caller = _read_caller(event.meta)
         fields = (
             event.id,
@@ -152,10 +152,10 @@ def build_rows(
 
 def compute_mac(secret: bytes, workspace: str, previous_mac: str, row: AuditRow, seq: int | None = None) -> str:
     """Return the mac that a row must have after `previous_mac`; `seq` replaces the number of the row."""
-    own_seq, *fields, _, member, machine, address = msgspec.structs.astuple(row)
+    row_seq, *fields, _mac, member, machine, address = msgspec.structs.astuple(row)
     if member or machine or address:  # other rows are signed as they were before these columns existed
         fields += member, machine, address
-    return _compute_mac(secret, workspace, previous_mac, own_seq if seq is None else seq, fields)
+    return _compute_mac(secret, workspace, previous_mac, row_seq if seq is None else seq, fields)
 
 
 def make_checkpoint(secret: bytes, workspace: str, row: AuditRow) -> AuditRow:
@@ -173,7 +173,7 @@ def _compute_mac(secret: bytes, workspace: str, previous_mac: str, seq: int, fie
 
 @lru_cache
 def _keyed_hmac(secret: bytes) -> hmac.HMAC:
-    """To copy this object takes less time than to hash the key for each row."""
+    """Return an HMAC object for callers to copy, which is faster than hashing the key for each row."""
     return hmac.new(secret, digestmod="sha256")
 
 
@@ -186,7 +186,9 @@ def _read_caller(meta: bytes) -> tuple[str, tuple[str, ...]]:
     except (msgspec.DecodeError, RecursionError):
         return "", ()
     caller = trace.person, trace.machine, trace.address
-    return trace.role, caller if any(caller) else ()
+    if any(caller):
+        return trace.role, caller
+    return trace.role, ()
 
 
 def _outcome(payload: bytes) -> str:
@@ -197,7 +199,9 @@ def _outcome(payload: bytes) -> str:
         return DONE
     outcome = fields.outcome if isinstance(fields.outcome, str) else fields.decision
     text = outcome if isinstance(outcome, str) else DONE
-    return text[:TEXT_MAX] if text.isalpha() else replace_nul(mask_text(text)[:TEXT_MAX])
+    if text.isalpha():  # the usual case, such as "allow", needs no masking
+        return text[:TEXT_MAX]
+    return replace_nul(mask_text(text)[:TEXT_MAX])
 
 
 def encode_detail(payload: bytes, type_: str = "") -> str:
@@ -206,18 +210,21 @@ def encode_detail(payload: bytes, type_: str = "") -> str:
     If it is too long, lists and objects are replaced by their lengths, and the size and the hash of the payload are
     added.
     """
-    shown = mask_payload(type_, payload) if (is_suspect := has_hint(payload)) else payload
-    if len(shown) <= DETAIL_MAX and not (is_suspect and may_contain_secret(shown)):
-        return decode_text(shown)
+    has_secret_hint = has_hint(payload)
+    masked = mask_payload(type_, payload) if has_secret_hint else payload
+    if len(masked) <= DETAIL_MAX and not (has_secret_hint and may_contain_secret(masked)):
+        return decode_text(masked)
     try:
-        value = _decode(shown)
+        value = _decode(masked)
         detail = _encode(_mask_value(value, 0))
         if len(detail) > DETAIL_MAX and isinstance(value, dict):
             summary = {name: _summarize(member) for name, member in value.items()}
             detail = _encode(_mask_value(summary, 0) | _digest(payload))
     except (msgspec.DecodeError, RecursionError, UnicodeError):
         detail = b""
-    return (detail if 0 < len(detail) <= DETAIL_MAX else _encode(_digest(payload))).decode()
+    if not detail or len(detail) > DETAIL_MAX:
+        detail = _encode(_digest(payload))
+    return detail.decode()
 
 
 def _digest(payload: bytes) -> dict[str, Any]:

@@ -50,7 +50,7 @@ class AuditFinding(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class _SuspectRow:
-    """A row whose mac is wrong. `seq` is its number without shifts, `previous_macs` are the macs that it may follow."""
+    """A row whose mac is wrong. `seq` is its number before any renumbering; it may follow any of `previous_macs`."""
 
     row: AuditRow
     seq: int
@@ -59,7 +59,7 @@ class _SuspectRow:
 
 @dataclass(slots=True)
 class AuditChainVerifier:
-    """Checks the rows after `after`. `head` and `key_ranges` are those that the store keeps.
+    """Verifies the rows of an audit chain that follow the row `after`. `head` and `key_ranges` come from the store.
 
     If rows were inserted or deleted and the rest renumbered, `_shift` is the difference between the number of a row and
     the number that was signed.
@@ -70,9 +70,9 @@ class AuditChainVerifier:
     after: AuditHead = EMPTY_HEAD
     head: AuditHead | None = None
     key_ranges: Sequence[AuditKeyRange] = ()
-    rows: int = 0
-    last: int = 0
-    _previous_macs: tuple[str, ...] = ()
+    rows: int = 0  # how many rows were checked
+    last: int = 0  # the highest row number so far
+    _previous_macs: tuple[str, ...] = ()  # the macs that the next row may follow; none after a gap
     _shift: int = 0
     _last_valid: AuditHead = EMPTY_HEAD
     _findings: list[AuditFinding] = field(default_factory=list)
@@ -92,6 +92,7 @@ class AuditChainVerifier:
             self._check_row(row)
 
     def _check_row(self, row: AuditRow) -> None:
+        """Check the next row's number, key and mac, and record any problem."""
         self.rows += 1
         if self.head and row.seq == self.head.seq:
             self._head_row = row
@@ -115,63 +116,73 @@ class AuditChainVerifier:
         self._previous_macs = tuple(dict.fromkeys((row.mac, *macs)))
 
     def _accept_checkpoint(self, row: AuditRow) -> bool:
-        """Continue from a checkpoint, unless its signature is wrong."""
+        """Continue the chain from a checkpoint row. Return False if its signature is wrong."""
         secret = self.keys.secrets.get(row.key)
         if secret is None:
             self._add_unknown_key(row)
         elif row != make_checkpoint(secret, self.workspace, row):
             return False
-        self.last, self._previous_macs, self._last_valid, self._key = row.seq, (row.mac,), head_of(row), row.key
+        self.last = row.seq
+        self._previous_macs = (row.mac,)
+        self._last_valid = head_of(row)
+        self._key = row.key
         return True
 
     def _check_mac(self, secret: bytes, row: AuditRow) -> tuple[str, ...]:
-        """Return the macs that the row could have had if it is not valid; the next row may follow one of them."""
+        """Check a row's mac. If it is wrong, record a suspect and return the expected macs; otherwise return ().
+
+        The next row may follow an expected mac, which means that only this row's mac was altered.
+        """
         seq = row.seq - self._shift
         macs = tuple(compute_mac(secret, self.workspace, previous, row, seq) for previous in self._previous_macs)
         if row.mac in macs or not self._previous_macs:  # after missing rows, a row cannot be checked
             self._last_valid = AuditHead(seq, row.id, row.mac, row.key)
             return ()
-        if self._is_shifted(secret, row):
+        if self._detect_renumbering(secret, row):
             return ()
         self._suspect_count += 1
         if len(self._suspects) < SUSPECTS_MAX:
             self._suspects.append(_SuspectRow(row, seq, self._previous_macs))
         return macs
 
-    def _is_shifted(self, secret: bytes, row: AuditRow) -> bool:
-        """Return whether the row is valid except for its number, because rows before it were inserted or deleted."""
-        seq = self._last_valid.seq + 1
-        if (
-            seq != row.seq - self._shift
-            and compute_mac(secret, self.workspace, self._last_valid.mac, row, seq) == row.mac
-        ):
-            self._forget_suspects(seq + self._shift, row.seq)
-            self._add("inserted", seq + self._shift, row.seq - 1, "these rows were never part of the chain")
-            return self._shifted(row, seq)
+    def _detect_renumbering(self, secret: bytes, row: AuditRow) -> bool:
+        """Return whether a row is valid under another number. If so, report the rows inserted or deleted before it."""
+        expected_seq = row.seq - self._shift
+
+        # After an insertion, the row is valid as the direct successor of the last valid row.
+        signed_seq = self._last_valid.seq + 1
+        first_invalid = signed_seq + self._shift
+        if signed_seq != expected_seq and self._is_valid_at(secret, row, signed_seq, [self._last_valid.mac]):
+            self._forget_suspects(first_invalid, row.seq)
+            self._add("inserted", first_invalid, row.seq - 1, "these rows were never part of the chain")
+            self._accept_renumbered(row, signed_seq)
+            return True
+
+        # After a deletion, the row is valid with a higher number.
         for deleted in range(1, DELETED_MAX):
-            seq = row.seq - self._shift + deleted
-            if any(
-                compute_mac(secret, self.workspace, previous, row, seq) == row.mac for previous in self._previous_macs
-            ):
-                self._forget_suspects(self._last_valid.seq + self._shift + 1, row.seq)
-                self._add(
-                    "dropped",
-                    row.seq - 1,
-                    row.seq - 1,
-                    f"{deleted} row(s) were deleted after this one, and the rest renumbered",
-                )
-                return self._shifted(row, seq)
+            signed_seq = expected_seq + deleted
+            if self._is_valid_at(secret, row, signed_seq, self._previous_macs):
+                self._forget_suspects(first_invalid, row.seq)
+                message = f"{deleted} row(s) were deleted after this one, and the rest renumbered"
+                self._add("dropped", row.seq - 1, row.seq - 1, message)
+                self._accept_renumbered(row, signed_seq)
+                return True
         return False
 
-    def _shifted(self, row: AuditRow, seq: int) -> bool:
-        self._shift = row.seq - seq
-        self._last_valid = AuditHead(seq, row.id, row.mac, row.key)
-        return True
+    def _is_valid_at(self, secret: bytes, row: AuditRow, seq: int, previous_macs: Iterable[str]) -> bool:
+        """Return whether a row was signed with the number `seq`, after one of `previous_macs`."""
+        return any(compute_mac(secret, self.workspace, previous, row, seq) == row.mac for previous in previous_macs)
+
+    def _accept_renumbered(self, row: AuditRow, signed_seq: int) -> None:
+        """Treat a row as valid, and expect the following rows to be renumbered by the same amount."""
+        self._shift = row.seq - signed_seq
+        self._last_valid = AuditHead(signed_seq, row.id, row.mac, row.key)
 
     def _forget_suspects(self, first: int, end: int) -> None:
-        kept = [each for each in self._suspects if not first <= each.row.seq < end]
-        self._suspect_count -= len(self._suspects) - len(kept)
-        self._suspects = kept
+        """Remove the suspects from row `first` up to, but excluding, row `end`."""
+        remaining = [suspect for suspect in self._suspects if not first <= suspect.row.seq < end]
+        self._suspect_count -= len(self._suspects) - len(remaining)
+        self._suspects = remaining
 
     def _add_unknown_key(self, row: AuditRow) -> None:
         if row.key not in self.keys.lost:
@@ -209,11 +220,15 @@ class AuditChainVerifier:
 
     def findings(self, *, whole: bool = True) -> list[AuditFinding]:
         """Return the findings, ordered by row. With `whole`, the end of the chain is compared with the head."""
-        found = [*self._findings, *self._suspect_findings(), *(self._head_findings() if whole else ())]
-        return sorted(found, key=lambda each: (each.seq, each.to))[:FINDINGS_MAX]
+        findings = [*self._findings, *self._suspect_findings()]
+        if whole:
+            findings.extend(self._head_findings())
+        return sorted(findings, key=lambda finding: (finding.seq, finding.to))[:FINDINGS_MAX]
 
     def _suspect_findings(self) -> Iterator[AuditFinding]:
-        if self._suspect_count and self._suspect_count == self.rows and self.after.seq == 0 and self.rows > 1:
+        """Classify the rows with a wrong mac as moved or altered, or report that the whole chain was rewritten."""
+        are_all_suspect = self.rows > 1 and self._suspect_count == self.rows
+        if are_all_suspect and self.after.seq == 0:
             yield AuditFinding("rewritten", 1, self.last, "no row is signed with the key that it names")
             return
         moved = self._find_moved() if len(self._suspects) <= MOVED_SUSPECTS_MAX else {}
@@ -221,28 +236,27 @@ class AuditChainVerifier:
             seq = suspect.row.seq
             if seq in moved and moved[seq] != seq:
                 yield AuditFinding("moved", seq, seq, f"this row was written as row {moved[seq]}")
-        altered = [each.row.seq for each in self._suspects if each.row.seq not in moved]
-        if all(seq == original for seq, original in moved.items()):
-            altered = [each.row.seq for each in self._suspects]
+        altered = [suspect.row.seq for suspect in self._suspects]
+        if any(seq != original for seq, original in moved.items()):
+            # A move also explains the suspects that stayed in place but got another predecessor.
+            altered = [seq for seq in altered if seq not in moved]
         for first, to in _join_ranges(altered):
             yield AuditFinding("altered", first, to, "the content does not match the signature")
 
     def _find_moved(self) -> dict[int, int]:
-        """Return the original numbers of the suspects that are valid at some suspect's position, by current number."""
-        macs = tuple(each.row.mac for each in self._suspects)
+        """Try each suspect at every suspect's position. Map its current row number to the one where it is valid."""
+        macs = tuple(suspect.row.mac for suspect in self._suspects)
         moved: dict[int, int] = {}
         for suspect in self._suspects:
             secret = self.keys.secrets[suspect.row.key]
             for other in self._suspects:
                 previous_macs = dict.fromkeys((*other.previous_macs, *macs))
-                if any(
-                    compute_mac(secret, self.workspace, previous, suspect.row, other.seq) == suspect.row.mac
-                    for previous in previous_macs
-                ):
+                if self._is_valid_at(secret, suspect.row, other.seq, previous_macs):
                     moved[suspect.row.seq] = other.row.seq
         return moved
 
     def _head_findings(self) -> Iterator[AuditFinding]:
+        """Compare the end of the chain with the head in the store, and yield the differences."""
         if self.head is None:
             if self.last > AHEAD_MAX:
                 yield AuditFinding("headless", 1, self.last, "the store has no head for this chain")
@@ -264,7 +278,8 @@ class AuditChainVerifier:
 
 def _join_ranges(numbers: list[int]) -> Iterator[tuple[int, int]]:
     """Yield the first and the last number of each run of consecutive numbers."""
-    first = last = 0
+    first = 0  # 0 while no run is open; row numbers start at 1
+    last = 0
     for number in numbers:
         if first and number != last + 1:
             yield first, last

@@ -64,7 +64,10 @@ _ROW_COLUMNS = tuple(AUDIT.c[name] for name in AuditRow.__struct_fields__)
 
 @dataclass(frozen=True, slots=True)
 class AuditCheckResult:
-    """`last` is the number of the newest row; `next` is where to continue, or None at the end of the chain."""
+    """The result of verifying a part of a chain.
+
+    `last` is the number of the newest row. `next` is where to continue, or None at the end of the chain.
+    """
 
     rows: int
     findings: list[AuditFinding]
@@ -94,9 +97,11 @@ def append_rows(
     """Append a row for each event that has none. Return the newest row before and after."""
     newest = read_newest(sql, workspace)
     position = parse_position(newest.id)
-    rows = list(build_rows(keys, workspace, newest, (each for each in events if each.position > position), chain))
+    new_events = (event for event in events if event.position > position)
+    rows = list(build_rows(keys, workspace, newest, new_events, chain))
     _INSERT.run(sql, [(workspace, *msgspec.structs.astuple(row)) for row in rows])
-    return newest, head_of(rows[-1]) if rows else newest
+    new_head = head_of(rows[-1]) if rows else newest
+    return newest, new_head
 
 
 @dataclass(slots=True)
@@ -107,6 +112,7 @@ class AuditWriter:
     store: Connection
     keys: AuditKeys
     alarms: dict[str, str] = field(default_factory=dict)
+    # By workspace: the newest row before and after the rows that this server has written since it saved the head.
     _written: dict[str, tuple[AuditHead, AuditHead]] = field(default_factory=dict)
     _chain_states: dict[str, AuditChainState] = field(default_factory=dict)
 
@@ -132,7 +138,8 @@ class AuditWriter:
 
     def apply(self, connection: Sql, workspace: str, events: Sequence[LogEntry]) -> None:
         """Append a row for each event, in the transaction of `connection`. Events that have a row are skipped."""
-        self.add_written(workspace, *append_rows(connection, self.keys, workspace, events, self.known_chain(workspace)))
+        before, after = append_rows(connection, self.keys, workspace, events, self.known_chain(workspace))
+        self.add_written(workspace, before, after)
 
     def known_chain(self, workspace: str) -> AuditChainState:
         """Return the state of a chain as the store last returned it."""
@@ -142,7 +149,9 @@ class AuditWriter:
         """Remember the result of `append_rows`, so that `save_head` need not verify these rows."""
         if after != before:
             first, last = self._written.get(workspace, (before, before))
-            self._written[workspace] = (first if last == before else before, after)
+            if last != before:  # the new rows do not continue the remembered range
+                first = before
+            self._written[workspace] = (first, after)
 
     async def save_head(self, workspace: str) -> None:
         """Move the head to the newest committed row, after verifying rows that another process wrote.
@@ -172,9 +181,11 @@ class AuditWriter:
             self.alarms.pop(workspace, None)
 
     async def _check_tail(self, workspace: str, head: AuditHead) -> tuple[list[AuditFinding], AuditHead]:
+        """Verify the head's row and all later rows. Return the findings and the newest row."""
         end = await self.database.read(partial(read_newest, workspace=workspace))
         at_head = await self._read_row(workspace, head.seq) if head.seq else None
-        if end.seq >= head.seq and head.seq and (at_head is None or head_of(at_head) != head):
+        is_head_in_table = 0 < head.seq <= end.seq
+        if is_head_in_table and (at_head is None or head_of(at_head) != head):
             return [AuditFinding("rewritten", head.seq, head.seq, "this row differs from the head in the store")], end
         chain = self.known_chain(workspace)
         verifier = AuditChainVerifier(self.keys, workspace, after=head, key_ranges=chain.key_ranges)
@@ -214,6 +225,7 @@ class AuditWriter:
         return end
 
     async def _advance_head(self, workspace: str, before: AuditHead, after: AuditHead) -> AuditHead | None:
+        """Move the head to `after`, unless the store has a head other than `before`. Return the resulting head."""
         key_since = await self._first_row_signed_with(workspace, before, after.key) if before.key != after.key else 0
         return (await self._update_head(workspace, "advance", before, after, key_since)).head
 
@@ -225,6 +237,7 @@ class AuditWriter:
     async def _update_head(
         self, workspace: str, mode: str, before: AuditHead, after: AuditHead, key_since: int
     ) -> AuditChainState:
+        """Run `head.lua` in the mode `read`, `advance` or `accept`, and cache the chain state that it returns."""
         arguments = (mode, str(before.seq), before.mac, after.seq, after.id, after.mac, after.key, str(key_since))
         chain = _parse_chain_state(await self.store.run(HEAD, workspace, *arguments))
         self._chain_states[workspace] = chain
@@ -236,27 +249,34 @@ class AuditWriter:
         after = 0
         while head and workspace not in self.alarms:
             step = partial(self._expire_rows, workspace=workspace, after=after, last=head.seq - 1, upto=upto)
-            if not (after := await self.database.write(step)):
+            after = await self.database.write(step)
+            if not after:
                 return
 
     def _expire_rows(self, sql: Sql, workspace: str, after: int, last: int, upto: StreamId) -> int:
-        """Expire one batch, and return the number after which the next one starts; 0 at the end."""
+        """Turn a batch's newest valid, expired row into a checkpoint, and delete the rows before it.
+
+        Return the row number after which the next batch starts, or 0 at the end.
+        """
         rows = read_rows(sql, workspace, after, ROWS_PER_READ, last)
         # A row proves its age only by its signature. Otherwise an attacker could have new rows deleted as old ones.
         for previous, row in reversed(list(pairwise(rows))):
             secret = self.keys.secrets.get(row.key)
             if _is_upto(row, upto) and secret and row.mac == compute_mac(secret, workspace, previous.mac, row):
-                is_own = AUDIT.c.workspace == workspace
-                values = make_checkpoint(secret, workspace, row)
-                sql.execute(update(AUDIT).where(is_own, AUDIT.c.seq == row.seq).values(msgspec.structs.asdict(values)))
-                sql.execute(delete(AUDIT).where(is_own, AUDIT.c.seq < row.seq))
+                in_workspace = AUDIT.c.workspace == workspace
+                checkpoint = msgspec.structs.asdict(make_checkpoint(secret, workspace, row))
+                sql.execute(update(AUDIT).where(in_workspace, AUDIT.c.seq == row.seq).values(checkpoint))
+                sql.execute(delete(AUDIT).where(in_workspace, AUDIT.c.seq < row.seq))
                 break
-        return rows[-1].seq - 1 if len(rows) == ROWS_PER_READ and _is_upto(rows[-1], upto) else 0
+        if len(rows) == ROWS_PER_READ and _is_upto(rows[-1], upto):
+            return rows[-1].seq - 1  # batches overlap by one row, because checking a row needs the previous mac
+        return 0
 
     async def rows(self, workspace: str, after: int | None, limit: int) -> list[AuditRow]:
         """Return the rows after a number, or the newest rows if it is None."""
         if after is None:
-            after = max(0, (await self.database.read(partial(read_newest, workspace=workspace))).seq - limit)
+            newest = await self.database.read(partial(read_newest, workspace=workspace))
+            after = max(0, newest.seq - limit)
         return await self.database.read(partial(read_rows, workspace=workspace, after=after, limit=limit))
 
     async def verify(self, workspace: str, after: AuditHead, limit: int, timeout_ms: int) -> AuditCheckResult:
@@ -275,11 +295,14 @@ class AuditWriter:
         whole = upto == end.seq
         if whole and head and head.seq <= after.seq:
             verifier.set_head_row(await self._read_row(workspace, head.seq))
-        ahead = end.seq - (latest_head.seq if latest_head else 0)
-        findings = [each for each in verifier.findings(whole=whole) if each.kind != "ahead" or ahead > AHEAD_MAX]
+        findings = verifier.findings(whole=whole)
+        rows_after_head = end.seq - (latest_head.seq if latest_head else 0)
+        if rows_after_head <= AHEAD_MAX:  # the verifier compared with an older head
+            findings = [finding for finding in findings if finding.kind != "ahead"]
         return AuditCheckResult(verifier.rows, findings, end.seq, head, None if whole else verifier.end)
 
     async def _read_ends(self, workspace: str, timeout_ms: int) -> tuple[AuditChainState, AuditHead]:
+        """Return the store's chain state and the table's newest row, after waiting for the table to reach the head."""
         deadline = monotonic() + timeout_ms / 1000
         while True:
             chain = await self.chain_state(workspace)
@@ -303,6 +326,7 @@ class AuditWriter:
 
 
 def _is_upto(row: AuditRow, upto: StreamId) -> bool:
+    """Return whether a row's event is at or before a log position."""
     try:
         return parse_position(row.id) <= upto
     except ValueError:  # the row was altered
@@ -318,4 +342,4 @@ def _parse_chain_state(reply: list[bytes]) -> AuditChainState:
     key_ranges = [
         AuditKeyRange(int(name.removeprefix("from:")), key) for name, key in fields.items() if name.startswith("from:")
     ]
-    return AuditChainState(head, tuple(sorted(key_ranges, key=lambda each: each.seq)))
+    return AuditChainState(head, tuple(sorted(key_ranges, key=lambda key_range: key_range.seq)))

@@ -7,8 +7,8 @@
 -- `from_mac`, `accept` moves it from any value, `read` changes nothing. `key_since` is the first row signed with `key`
 -- if the key has changed, else 0.
 local fields_max = 256
-local head = redis.call('HMGET', k_audit, 'seq', 'mac')
-local is_expected = not head[1] or (head[1] == from_seq and head[2] == from_mac)
+local head_seq, head_mac = unpack(redis.call('HMGET', k_audit, 'seq', 'mac'))
+local is_expected = not head_seq or (head_seq == from_seq and head_mac == from_mac)
 if mode == 'accept' then
   for _, name in ipairs(redis.call('HKEYS', k_audit)) do
     local first_row = string.match(name, '^from:(%d+)$')
