@@ -81,13 +81,18 @@ async def list_dead_letters(
     groups = await cursors.groups(context.workspace)
     if request.group and request.group not in groups:
         raise unknown_group(request.group, groups)
-    first_group, at_ms, id_ = request.after.split(" ") if request.after else ("", "0", "")
+    # The cursor names the last dead letter of the previous page.
+    first_group = ""
+    first_group_after = (0, "")
+    if request.after:
+        first_group, at_ms, event_id = request.after.split(" ")
+        first_group_after = (int(at_ms), event_id)
     views: list[model.DeadLetterView] = []
     payload_bytes = 0
     for group in sorted([request.group] if request.group else groups):
         if group < first_group:
             continue
-        after = (int(at_ms), id_) if group == first_group else (0, "")
+        after = first_group_after if group == first_group else (0, "")
         page = await dead_letters.page(context.workspace, group, after, request.limit - len(views))
         views += [_view(group, stored) for stored in page.dead_letters]
         payload_bytes += sum(len(stored.letter.event.payload) for stored in page.dead_letters)
@@ -126,10 +131,12 @@ async def _move(
     context: Context,
     move_batch: Callable[[Origin, str, str, int], Awaitable[DeadLetterBatchResult]],
 ) -> model.DeadLetterResult:
+    """Retry or drop the requested dead letters with `move_batch`, batch by batch, and return their number."""
     if bool(request.id) == request.all:
         message = "pass either the id of one event or `all: true`"
         raise InvalidParams(message, errors=[{"path": "id", "message": message}])
-    count = upto_ms = 0
+    count = 0
+    upto_ms = 0
     while True:
         batch = await move_batch(context.origin(), request.group, request.id, upto_ms)
         context.position = batch.position or context.position

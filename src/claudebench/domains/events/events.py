@@ -59,7 +59,7 @@ async def search(
 ) -> model.EventSearchResult:
     """Search the log from its newest event back, by type, subject, actor and text."""
     log.catalogue.check_patterns(request.types, "types")
-    wanted = EventSearch(
+    criteria = EventSearch(
         after=request.after,
         before=request.before,
         types=request.types,
@@ -67,28 +67,42 @@ async def search(
         actor=request.actor,
         words=request.text,
     )
-    limit = WITHOUT_LIMIT if request.text else request.limit  # else the end of a page would reveal a masked match
+    # The search sees unmasked payloads. If it stopped at the limit, the page's end could reveal a match in a secret.
+    limit = WITHOUT_LIMIT if request.text else request.limit
     if request.archived:
-        query = partial(search_record, workspace=context.workspace, search=wanted, limit=limit)
-        found = await record.read(context.workspace, query)
+        query = partial(search_record, workspace=context.workspace, search=criteria, limit=limit)
+        page = await record.read(context.workspace, query)
     else:
-        found = await log.search(context.workspace, wanted, limit)
-    events = await mask_copy(found.events) if request.text else found.events
-    texts = {new.id: _encode(new).decode().lower() for new, old in zip(events, found.events, strict=True) if new != old}
-    events = [each for each in events if each.id not in texts or all(w.lower() in texts[each.id] for w in request.text)]
+        page = await log.search(context.workspace, criteria, limit)
+    events = page.events
+    if request.text:
+        events = await _mask_and_filter(events, request.text)
     if len(events) >= request.limit:
-        found = found._replace(has_more=True, oldest=events[request.limit - 1].id)
+        page = page._replace(has_more=True, oldest=events[request.limit - 1].id)
     reply = model.EventSearchResult(
-        events[: request.limit], found.has_more, found.oldest or request.before, found.newest or request.after
+        events[: request.limit], page.has_more, page.oldest or request.before, page.newest or request.after
     )
     if request.after and not request.archived:
-        await _report_missing(reply, log, context.workspace, request.after, found.trimmed)
+        await _report_missing(reply, log, context.workspace, request.after, page.trimmed)
     return reply
+
+
+async def _mask_and_filter(events: list[Event], words: list[str]) -> list[Event]:
+    """Mask the secrets in matching events, and drop the events that no longer contain all of the words."""
+    matches = []
+    for original, masked in zip(events, await mask_copy(events), strict=True):
+        if masked != original:
+            text = _encode(masked).decode().lower()
+            if not all(word.lower() in text for word in words):
+                continue
+        matches.append(masked)
+    return matches
 
 
 async def _report_missing(
     reply: model.EventListResult | model.EventSearchResult, log: EventLog, workspace: str, after: str, trimmed: str
 ) -> None:
+    """Set `reply.trimmed` if events after the position `after` were deleted, or `reply.lost` if the store lost it."""
     if parse_position(after) < parse_position(trimmed):
         reply.trimmed = trimmed
     elif after:
@@ -143,12 +157,14 @@ COMMANDS = (list_, search, emit, lag)
 
 def _group_lag(name: str, lags: list[CursorLag], counts: DeadLetterCounts) -> model.GroupLag:
     return model.GroupLag(
-        name,
-        max((each.behind for each in lags), default=0),
-        all(each.is_exact for each in lags),
-        max((each.behind_ms for each in lags), default=0),
-        [_partition_lag(each) for each in lags],
-        *counts,
+        group=name,
+        behind=max((partition.behind for partition in lags), default=0),
+        behind_exact=all(partition.is_exact for partition in lags),
+        behind_ms=max((partition.behind_ms for partition in lags), default=0),
+        partitions=[_partition_lag(partition) for partition in lags],
+        dead_letters=counts.dead,
+        retrying=counts.retrying,
+        dropped=counts.dropped,
     )
 
 
@@ -170,11 +186,10 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
     types = compile_filter(frozenset(search.types or "*"))
     words = [word.lower() for word in search.words]
     events: list[Event] = []
-    reads = 0
     size = 0
     newest = ""
     oldest = ""
-    for row in _read_back(connection, workspace, search):
+    for reads, row in enumerate(_read_back(connection, workspace, search), 1):
         oldest = f"{row.ms}-{row.seq}"
         newest = newest or oldest
         if types.match(row.type) and search.subject in {"", row.subject} and search.actor in {"", row.actor}:
@@ -183,8 +198,7 @@ def search_record(connection: Connection, workspace: str, search: EventSearch, l
             text = f"{row.type} {row.subject} {row.actor} {payload} {meta}".lower()
             if all(word in text for word in words):
                 events.append(_event(oldest, row))
-        reads = reads + 1
-        size = size + len(row.payload)
+        size += len(row.payload)
         if len(events) == limit or reads == RECORD_READS_MAX or size > RECORD_BYTES_MAX:
             return FoundEvents(events, has_more=True, newest=newest, oldest=oldest, trimmed="")
     return FoundEvents(events, has_more=False, newest=newest, oldest=oldest, trimmed="")
@@ -199,10 +213,11 @@ def _read_back(connection: Connection, workspace: str, search: EventSearch) -> I
     if search.after:
         query = query.where(position > parse_position(search.after))
     query = query.order_by(EVENT_ROWS.c.ms.desc(), EVENT_ROWS.c.seq.desc()).limit(RECORD_ROWS)
-    before = parse_position(search.before) if search.before else None
-    while rows := connection.execute(query.where(position < before) if before else query).all():
+    page_query = query.where(position < parse_position(search.before)) if search.before else query
+    while rows := connection.execute(page_query).all():
         yield from rows
-        before = (rows[-1].ms, rows[-1].seq)
+        oldest = rows[-1]
+        page_query = query.where(position < (oldest.ms, oldest.seq))
 
 
 def _event(position: str, row: Any) -> Event:

@@ -95,7 +95,7 @@ class EmitRequest(EmptyRequest, kw_only=True):
 
 
 class EmitResult(msgspec.Struct):
-    """`id` is the position of the event in the log."""
+    """The event that was appended. `id` is its position in the log."""
 
     id: str
 
@@ -141,7 +141,7 @@ class DeadLetterListRequest(EmptyRequest):
 
 
 class DeadLetterView(msgspec.Struct, rename="camel"):
-    """An event that a consumer group failed to handle. `error` is that of the last attempt."""
+    """An event that a consumer group failed to handle. `error` is the last attempt's error."""
 
     group: str
     id: str
@@ -185,7 +185,7 @@ class ConsumerGroupDropResult(msgspec.Struct, rename="camel"):
 
 
 class ResolveGapsResult(msgspec.Struct):
-    """`gaps` is the number of gaps that were marked as resolved."""
+    """A consumer group, and the number of its gaps that were marked as resolved."""
 
     group: str
     gaps: int
@@ -210,7 +210,7 @@ class PartitionLag(msgspec.Struct, rename="camel"):
 
 
 class GroupLag(msgspec.Struct, rename="camel"):
-    """The lag of a consumer group: that of the partition that is furthest behind.
+    """A consumer group's lag, measured at the partition that is furthest behind.
 
     `behind` is a lower bound if `behindExact` is false. `retrying` counts the dead letters that wait for another
     delivery, `dropped` those that were deleted because there were too many.
@@ -227,7 +227,10 @@ class GroupLag(msgspec.Struct, rename="camel"):
 
 
 class ConsumerGroupLags(msgspec.Struct, rename="camel"):
-    """`logEnd` is the position of the newest event, `trimmed` that of the last deleted one, or an empty string."""
+    """The lag of each consumer group.
+
+    `logEnd` is the newest event's position. `trimmed` is the last deleted event's position, or an empty string.
+    """
 
     groups: list[GroupLag]
     log_end: str

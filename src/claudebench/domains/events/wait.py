@@ -51,14 +51,14 @@ class EventWaitRequest(EmptyRequest):
 
 
 class EventReader(msgspec.Struct):
-    """The SQL record, the audit, a consumer group, or another server. `name` is that of the group or the server."""
+    """A reader of the log: the SQL record, the audit, a consumer group, or another server."""
 
     kind: Literal["record", "audit", "consumer", "server"]
     name: str
 
 
 class EventWaitResult(msgspec.Struct):
-    """`passed` is true if every reader has the event at `position`. `behind` are those that do not have it yet."""
+    """The result of a wait. `passed` is true if every reader has reached `position`; `behind` lists the others."""
 
     passed: bool
     position: str
@@ -66,7 +66,7 @@ class EventWaitResult(msgspec.Struct):
 
 
 class AwaitedPosition(msgspec.Struct, array_like=True):
-    """The request to other servers."""
+    """A request that other servers reply once they have reached a log position."""
 
     workspace: str
     position: str
@@ -136,7 +136,10 @@ async def wait(
             logEnd=log_end,
         )
     with context.begin_wait("readers of the event log"):
-        while behind and (left_s := until_s - monotonic()) > 0 and not context.is_closed:
+        while behind and not context.is_closed:
+            left_s = until_s - monotonic()
+            if left_s <= 0:
+                break
             await context.sleep(min(poll_s, left_s))
             poll_s = min(2 * poll_s, POLL_MAX_S)
             _, behind = await find_behind(position)
@@ -147,6 +150,7 @@ async def wait(
 async def _wait_for_servers(
     context: Context, readers: EventReaders, position: str, until_s: float
 ) -> list[EventReader]:
+    """Return the servers that have not reached a position by the monotonic time `until_s`."""
     timeout_s = max(until_s - monotonic(), SERVERS_MIN_S)
     search = asyncio.create_task(
         readers.find_servers_behind(context.workspace, position, timeout_s), name="find servers behind"
@@ -155,7 +159,8 @@ async def _wait_for_servers(
         await context.wait(search, timeout_s + STORE_TIMEOUT_S)
     finally:
         search.cancel()
-    if not search.done() and context.is_closed:  # no failure, which would count for the circuit of all callers
+    if not search.done() and context.is_closed:
+        # The caller has left. An error here would count towards the circuit breaker that all callers share.
         return [EventReader("server", name) for name in readers.servers.known]
     if not search.done():
         raise TimedOut("the store did not reply, so no request reached the other servers; retry later", reason="store")

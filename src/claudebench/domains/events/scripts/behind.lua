@@ -9,15 +9,26 @@
 -- missing report counts as behind.
 local RECORD = 'record'
 local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
-local log_end = newest and newest[1] or redis.call('HGET', k_evmeta, 'trimmed') or ''
+local log_end
+if newest then
+  log_end = newest[1]
+else
+  log_end = redis.call('HGET', k_evmeta, 'trimmed') or ''
+end
 local target = position == '' and log_end or position
 local has_reported = redis.call('HEXISTS', k_groups, RECORD) == 1
-local reply, groups = {log_end}, redis.call('HGETALL', k_groups)
-local function add(kind, name) reply[#reply + 1], reply[#reply + 2] = kind, name end
+local reply = {log_end}
+local groups = redis.call('HGETALL', k_groups)
+local function add(kind, name)
+  reply[#reply + 1] = kind
+  reply[#reply + 1] = name
+end
 for at = 1, #groups, 2 do
-  for partition = 0, math.max(1, groups[at + 1]) - 1 do
-    if is_before(redis.call('HGET', k_group(groups[at], partition), 'pos') or '', target) then
-      add(groups[at] == RECORD and 'record' or 'consumer', groups[at])
+  local group = groups[at]
+  local partitions = math.max(1, groups[at + 1])
+  for partition = 0, partitions - 1 do
+    if is_before(redis.call('HGET', k_group(group, partition), 'pos') or '', target) then
+      add(group == RECORD and 'record' or 'consumer', group)
       break
     end
   end
