@@ -63,7 +63,7 @@ class TraceSpan(msgspec.Struct, rename="camel", omit_defaults=True):
 
     @property
     def label(self) -> str:
-        """The name as people read it after the kind: `script tasks.claim`, but `wait for a task`."""
+        """The name to display after the kind: `script tasks.claim`, but `wait for a task`."""
         return f"for {self.name}" if self.kind == "wait" else self.name
 
 

@@ -1,4 +1,4 @@
-"""The rows in which people read a trace: each step below the one that caused it."""
+"""Arranges a trace as an indented outline, with each step below the one that caused it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 LONG_US = 1_000_000
 EQUAL_MAX = 3
-"""More equal steps below the same one are one row."""
+"""If a step has more equal children than this, they are collapsed into one row."""
+_SPAN_ID = slice(36, 52)  # in a `traceparent`
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +70,7 @@ class TraceRow:
 
 
 def describe_duration(summary: TraceSummary, rows: Sequence[TraceRow]) -> str:
-    """Return how long the request took, and how long everything that it caused, if that is much longer."""
+    """Return the request's duration as text. Add the whole trace's duration if that is much longer."""
     total_us = max(row.end_us for row in rows) - summary.begin_us
     took = format_latency(summary.duration_us)
     is_longer = total_us > max(2 * summary.duration_us, LONG_US)
@@ -77,62 +78,67 @@ def describe_duration(summary: TraceSummary, rows: Sequence[TraceRow]) -> str:
 
 
 def outline(trace: TraceTree) -> list[TraceRow]:
-    """Return the rows of a trace. Those below a step follow it, in the order in which they began."""
+    """Return a trace's rows in depth-first order. Siblings are ordered by their start time."""
     steps = {step.id: step for step in _read_steps(trace)}
     children: dict[str, list[TraceStep]] = defaultdict(list)
     for step in steps.values():
         children[step.parent if step.parent in steps else ""].append(step)
     rows = []
-    waiting = _group(0, children[""])
-    while waiting:
-        row = waiting.pop()
+    stack = _group(0, children[""])
+    while stack:
+        row = stack.pop()
         rows.append(row)
-        waiting += _group(row.depth + 1, [child for step in row.steps for child in children[step.id]])
+        stack += _group(row.depth + 1, [child for step in row.steps for child in children[step.id]])
     return rows
 
 
 def _group(depth: int, steps: Iterable[TraceStep]) -> list[TraceRow]:
-    """Return the rows for steps below the same one, the last first."""
+    """Return the rows for sibling steps, with many equal steps collapsed. The latest row is first, to suit a stack."""
     equal: dict[Any, list[TraceStep]] = defaultdict(list)
     for step in sorted(steps, key=lambda step: step.begin_us):
         equal[step.kind, step.name, step.code, step.is_running, step.server].append(step)
     rows = []
     for group in equal.values():
-        rows += [TraceRow(depth, group)] if len(group) > EQUAL_MAX else [TraceRow(depth, [step]) for step in group]
+        if len(group) > EQUAL_MAX:
+            rows.append(TraceRow(depth, group))
+        else:
+            rows.extend(TraceRow(depth, [step]) for step in group)
     return sorted(rows, key=lambda row: row.begin_us, reverse=True)
 
 
 def _read_steps(trace: TraceTree) -> Iterator[TraceStep]:
+    """Yield a step for each span and event. A span that handles one of the events becomes that event's child."""
     spans = {span.id: span for span in trace.spans}
-    events = {_event_key(each.workspace, each.event.id) for each in trace.events}
+    events = {_event_key(trace_event.workspace, trace_event.event.id) for trace_event in trace.events}
     for span in trace.spans:
         event = _event_key(span.workspace, span.details.get("event", ""))
         yield TraceStep(
-            span.id,
-            event if event in events else span.parent,
-            span.kind,
-            span.label,
-            _describe_span(span),
-            span.begin_us,
-            span.end_us,
-            span.server,
-            span.running,
-            span.code,
+            id=span.id,
+            parent=event if event in events else span.parent,
+            kind=span.kind,
+            name=span.label,
+            text=_describe_span(span),
+            begin_us=span.begin_us,
+            end_us=span.end_us,
+            server=span.server,
+            is_running=span.running,
+            code=span.code,
         )
-    for each in trace.events:
-        yield _read_event(each, spans)
+    for trace_event in trace.events:
+        yield _read_event(trace_event, spans)
 
 
-def _read_event(each: TraceEvent, spans: dict[str, TraceSpan]) -> TraceStep:
+def _read_event(trace_event: TraceEvent, spans: dict[str, TraceSpan]) -> TraceStep:
     """Return an event as a step below the script that wrote it, or else below the event that caused it."""
-    event = each.event
+    event = trace_event.event
     at_us = unix_ms(event.time) * 1000
-    script = event.traceparent[36:52]
-    parent = script if script in spans else _event_key(each.workspace, event.causation_id)
-    if parent in spans:  # the clock of the store has milliseconds only, and can differ
+    script_span_id = event.traceparent[_SPAN_ID]
+    parent = script_span_id if script_span_id in spans else _event_key(trace_event.workspace, event.causation_id)
+    if parent in spans:
+        # Keep the event within its span: the store's clock has only milliseconds, and can differ from the server's.
         at_us = min(max(at_us, spans[parent].begin_us), spans[parent].end_us)
-    id_ = _event_key(each.workspace, event.id)
-    return TraceStep(id_, parent, "event", event.type, _describe_event(each), at_us, at_us)
+    id_ = _event_key(trace_event.workspace, event.id)
+    return TraceStep(id_, parent, "event", event.type, _describe_event(trace_event), at_us, at_us)
 
 
 def _event_key(workspace: str, position: str) -> str:
@@ -149,8 +155,8 @@ def _describe_span(span: TraceSpan) -> str:
     return ""
 
 
-def _describe_event(each: TraceEvent) -> str:
-    if each.event.type == "hook.decided":
-        call = each.event.data
+def _describe_event(trace_event: TraceEvent) -> str:
+    if trace_event.event.type == "hook.decided":
+        call = trace_event.event.data
         return f"{call['decision']}: {call['reason']}" if call["reason"] else call["decision"]
-    return "" if each.event.subject == "-" else each.event.subject
+    return "" if trace_event.event.subject == "-" else trace_event.event.subject

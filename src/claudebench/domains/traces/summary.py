@@ -52,9 +52,13 @@ def summarise_spans(trace_id: str, spans: Sequence[TraceSpan], *, is_slow: bool)
 
 
 def _find_error(spans: Sequence[TraceSpan]) -> int:
-    """Return the code of a failure, or else that with which the first command was refused."""
-    command = next((span for span in spans if span.kind == "command"), spans[0])
-    return next((span.code for span in spans if is_failure(span.code)), command.code or spans[0].code)
+    """Return the error code of the first failed span, or else the code of the first command or the root span."""
+    for span in spans:
+        if is_failure(span.code):
+            return span.code
+    root = spans[0]
+    command = next((span for span in spans if span.kind == "command"), root)
+    return command.code or root.code
 
 
 def summarise_trace(trace: TraceTree) -> TraceSummary:
@@ -66,10 +70,11 @@ def summarise_trace(trace: TraceTree) -> TraceSummary:
         )
     else:
         summary = summarise_events(trace.events[::-1])
-    decided = next((each.event for each in trace.events if each.event.type == "hook.decided"), None)
-    if decided and summary.name.startswith("hook."):  # a task can also cause tool calls, of which it has many
+    events = [trace_event.event for trace_event in trace.events]
+    decided = next((event for event in events if event.type == "hook.decided"), None)
+    if decided and summary.name.startswith("hook."):  # a task's trace can have many tool calls, so it names none
         summary.details["call"] = decided.data.get("command", "")
-    if actor := next((each.event.actor for each in trace.events if each.event.actor), ""):
+    if actor := next((event.actor for event in events if event.actor), ""):
         summary.details.setdefault("agent", actor)
     return summary
 
@@ -87,7 +92,7 @@ def _split(spans: Sequence[TraceSpan]) -> Iterable[list[TraceSpan]]:
 
 
 def describe_slowest(trace: TraceSummary) -> str:
-    """Return the step that took longest, and whether the request had ended before it did."""
+    """Describe the slowest step. It is marked "afterwards" if it took longer than the request itself."""
     if not trace.slowest:
         return "only its events are left"
     text = f"{trace.slowest}, {format_latency(trace.slowest_us)}"
@@ -105,11 +110,14 @@ def describe_summary(trace: TraceSummary) -> list[str]:
 def describe_error(code: int) -> str:
     """Return `failed: TimedOut` or `refused: NotFound`, or '' without an error."""
     error = ERRORS_BY_CODE.get(code)
-    return f"{'failed' if is_failure(code) else 'refused'}: {error.__name__}" if error else ""
+    if not error:
+        return ""
+    outcome = "failed" if is_failure(code) else "refused"
+    return f"{outcome}: {error.__name__}"
 
 
 def summarise_events(events: Sequence[TraceEvent]) -> TraceSummary:
-    """Summarise a trace of which only events are left, the newest first."""
+    """Summarise a trace whose spans have been dropped. `events` must be ordered newest first."""
     first = events[-1]
     begin_us = unix_ms(first.event.time) * 1000
     return TraceSummary(trace_id_of(first.event), first.event.type, first.workspace, begin_us)
@@ -118,19 +126,20 @@ def summarise_events(events: Sequence[TraceEvent]) -> TraceSummary:
 def find_slowest(spans: Sequence[TraceSpan]) -> tuple[TraceSpan, int]:
     """Return the span with the longest self time, which excludes the spans below it, and this time in microseconds.
 
-    Of a script that runs on after its command has ended, only the time until then counts.
+    If a script continues after its command has ended, only the time until that end counts.
     """
     by_id = {span.id: span for span in spans}
     periods = {span.id: _find_period(span, by_id.get(span.parent)) for span in spans}
-    below: dict[str, list[Period]] = defaultdict(list)
+    child_periods: dict[str, list[Period]] = defaultdict(list)
     for span in spans:
-        below[span.parent].append(periods[span.id])
-    self_us = {id_: _length([period]) - _length(merge_periods(below[id_])) for id_, period in periods.items()}
+        child_periods[span.parent].append(periods[span.id])
+    self_us = {id_: _length([period]) - _length(merge_periods(child_periods[id_])) for id_, period in periods.items()}
     slowest = max(spans, key=lambda span: self_us[span.id])
     return slowest, self_us[slowest.id]
 
 
 def _find_period(span: TraceSpan, parent: TraceSpan | None) -> Period:
+    """Return a span's start and end, cut off at its parent's end unless the span is detached."""
     end_us = min(span.end_us, parent.end_us) if parent and span.kind not in DETACHED_KINDS else span.end_us
     return min(span.begin_us, end_us), end_us
 
@@ -140,9 +149,9 @@ def _length(periods: Iterable[Period]) -> int:
 
 
 def merge_summaries(parts: Iterable[TraceSummary]) -> list[TraceSummary]:
-    """Return one summary for each trace. Its request is the part that began first.
+    """Merge the summaries of each trace's parts into the earliest one, its request. Return the most urgent first.
 
-    The slowest step is that of the request, unless something that it caused still runs, or was slow when it was not.
+    The slowest step comes from the most notable part: a running one, else a slow one, else the request.
     """
     merged: dict[str, TraceSummary] = {}
     for part in sorted(parts, key=attrgetter("begin_us")):
@@ -150,12 +159,16 @@ def merge_summaries(parts: Iterable[TraceSummary]) -> list[TraceSummary]:
         if trace is part:
             continue
         if (part.running, part.slow) > (trace.running, trace.slow):
-            trace.slowest, trace.slowest_us = part.slowest, part.slowest_us
-        trace.running, trace.slow = trace.running or part.running, trace.slow or part.slow
-        trace.code = part.code if is_failure(part.code) else trace.code
+            trace.slowest = part.slowest
+            trace.slowest_us = part.slowest_us
+        trace.running = trace.running or part.running
+        trace.slow = trace.slow or part.slow
+        if is_failure(part.code):
+            trace.code = part.code
         trace.details = part.details | trace.details
     return sorted(merged.values(), key=_urgency)
 
 
 def _urgency(trace: TraceSummary) -> tuple[bool, bool, int]:
+    """Return a sort key: running traces first, then slow or failed ones, and the newest first in each group."""
     return not trace.running, not (trace.slow or is_failure(trace.code)), -trace.begin_us

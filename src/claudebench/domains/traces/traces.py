@@ -49,11 +49,12 @@ READS_MAX = 10
 """Calls of the store for one request, in all workspaces together. Each reads about 2,000 events."""
 EVENTS_MAX = 1_000
 CLOCKS_DIFFER_MS = 1_000
-"""How far the clock of the store, which positions contain, may be from that of a server."""
+"""The tolerated difference between a server's clock and the store's clock, from which log positions come."""
+# The topics of requests between servers.
 READ = "trace"
 LIST = "traces"
 TIMEOUT_S = 1.0
-AROUND_US = 600_000_000
+AROUND_US = 600_000_000  # how far before and after a known event the rest of its trace is searched
 REASON = "each server answers for itself"
 POLLS = frozenset({
     "agent.get_report", "agent.list_halts", "approval.list", "budget.check", "hook.idle", "lease.list",
@@ -94,7 +95,7 @@ decode_summaries = msgspec.msgpack.Decoder(list[TraceSummary]).decode
 
 @dataclass(frozen=True, slots=True)
 class TraceMemory:
-    """Answers the requests of all servers, this one included, as MessagePack."""
+    """Serves the traces in this server's memory to all servers, itself included. Messages are MessagePack."""
 
     tracer: Tracer
     server: str
@@ -115,7 +116,7 @@ class TraceMemory:
         """Return summaries of the latest traces."""
         query = _decode(request)
         parts: dict[str, list[TracePart]] = defaultdict(list)
-        matching: dict[str, None] = {}
+        matching: dict[str, None] = {}  # an ordered set of trace ids
         for part in self.tracer.latest():
             if _is_in_workspaces(query, part):
                 parts[part.trace_id].append(part)
@@ -149,7 +150,7 @@ def _began_ns(part: TracePart) -> int:
 
 
 def _limit(parts: list[TracePart]) -> list[TracePart]:
-    """Return at most 20 parts of a trace: the first, which is the request, and those that are running, slow or new."""
+    """Return at most 20 parts of a trace: the first 19 in the list, and the oldest one, which is the request."""
     if len(parts) <= PARTS_MAX:
         return parts
     return [*parts[: PARTS_MAX - 1], min(parts, key=_began_ns)]
@@ -160,6 +161,7 @@ def _is_in_workspaces(query: TraceQuery, part: TracePart) -> bool:
 
 
 def _is_poll(part: TracePart) -> bool:
+    """Return whether a part is routine polling: it was quick, did not fail, and claimed no task."""
     if part.command not in POLLS or part.is_slow or part.has_failed:
         return False
     return not any("claimed" in (span.details or {}) for span in part.spans)
@@ -194,41 +196,44 @@ async def find_trace_events(
     )
     words = (id_prefix,)
     searches = [EventSearch(after=f"{begin}-0", before=f"{end}-0", words=words) for begin, end in periods_ms]
-    found = [event async for event in _search(log, workspace, searches or [EventSearch(words=words)], reads)]
-    return [event for event in reversed(found) if trace_id_of(event).startswith(id_prefix)]
+    candidates = [event async for event in _search(log, workspace, searches or [EventSearch(words=words)], reads)]
+    return [event for event in reversed(candidates) if trace_id_of(event).startswith(id_prefix)]
 
 
 async def find_events_about(log: EventLog, workspace: str, about: str, reads: int) -> list[Event]:
     """Return the newest events that name a task, a tool call, an agent or a session, or the one at a position."""
     if re.match(POSITION_PATTERN, about):
         milliseconds, sequence = parse_position(about)
-        found = await log.search(workspace, EventSearch(before=f"{milliseconds}-{sequence + 1}"), 1)
-        return [event for event in found.events if event.id == about]
-    name = re.compile(rf"(?<![\w-]){re.escape(about)}(?![\w-])")
+        page = await log.search(workspace, EventSearch(before=f"{milliseconds}-{sequence + 1}"), 1)
+        return [event for event in page.events if event.id == about]
+    whole_word = re.compile(rf"(?<![\w-]){re.escape(about)}(?![\w-])")
     return [
         event
         async for event in _search(log, workspace, [EventSearch(words=(about,))], reads)
-        if name.search(f"{event.subject} {event.actor} {event.session_id} {bytes(event.payload).decode()}")
+        if whole_word.search(f"{event.subject} {event.actor} {event.session_id} {bytes(event.payload).decode()}")
     ]
 
 
 async def _search(log: EventLog, workspace: str, searches: list[EventSearch], reads: int) -> AsyncIterator[Event]:
     """Yield the events of several searches, newest first. `reads` is the limit for all of them together."""
-    remaining = iter(range(reads))
+    reads_left = reads
     for search in reversed(searches):
         before = search.before
-        for _ in remaining:
-            part = EventSearch(after=search.after, before=before, words=search.words)
-            found = await log.search(workspace, part, EVENTS_MAX)
-            for event in found.events:
+        while reads_left > 0:
+            reads_left -= 1
+            page_search = EventSearch(after=search.after, before=before, words=search.words)
+            page = await log.search(workspace, page_search, EVENTS_MAX)
+            for event in page.events:
                 yield event
-            if not found.has_more:
+            if not page.has_more:
                 break
-            before = found.oldest
+            before = page.oldest
 
 
 @dataclass(frozen=True, slots=True)
 class TraceReader:
+    """Assembles traces from the spans of all servers and the events in the log."""
+
     servers: Servers
     log: EventLog
     workspaces: Workspaces
@@ -252,8 +257,9 @@ class TraceReader:
         dropped = sum(part.dropped for part in parts)
         periods_us = _find_periods(spans, around, has_all=not dropped)
         names = list({span.workspace for span in spans} - {""}) or workspaces
-        events = await self._find_events(id_prefix, periods_us, names) if periods_us or not spans else []
-        ids = sorted({part.id for part in parts} | {trace_id_of(each.event) for each in events})
+        may_have_events = bool(periods_us) or not spans  # a trace that ran no script wrote no event
+        events = await self._find_events(id_prefix, periods_us, names) if may_have_events else []
+        ids = sorted({part.id for part in parts} | {trace_id_of(trace_event.event) for trace_event in events})
         if not ids:
             return None
         if len(ids) > 1:
@@ -263,10 +269,10 @@ class TraceReader:
     async def _find_events(self, id_prefix: str, periods_us: list[Period], workspaces: list[str]) -> list[TraceEvent]:
         names = workspaces or await self.workspaces.recently_changed(OWN_AGENT)
         reads = _share_reads(names)
-        found = await asyncio.gather(
+        per_workspace = await asyncio.gather(
             *(find_trace_events(self.log, name, id_prefix, periods_us, reads) for name in names)
         )
-        return [TraceEvent(name, event) for name, events in zip(names, found, strict=True) for event in events]
+        return [TraceEvent(name, event) for name, events in zip(names, per_workspace, strict=True) for event in events]
 
     async def find(self, about: str, limit: int, workspaces: list[str]) -> TraceList:
         """Return the latest traces: running, slow and failed ones first.
@@ -283,17 +289,17 @@ class TraceReader:
         query = TraceQuery(workspaces, ids=list(events)[:limit], about=about, limit=limit)
         replies = await self.servers.request(LIST, encode_query(query), TIMEOUT_S)
         parts = [part for reply in replies.received.values() for part in decode_summaries(reply)]
-        remembered = {part.id for part in parts}
-        parts += [summarise_events(events[id_]) for id_ in events if id_ not in remembered]
+        ids_with_spans = {part.id for part in parts}
+        parts += [summarise_events(events[id_]) for id_ in events if id_ not in ids_with_spans]
         return TraceList(merge_summaries(parts)[:limit], replies.missing)
 
     async def _find_events_about(self, about: str, workspaces: list[str]) -> dict[str, list[TraceEvent]]:
         """Return the events about something by the id of their trace, the newest first."""
         names = workspaces or await self.workspaces.recently_changed(OWN_AGENT)
         reads = _share_reads(names)
-        found = await asyncio.gather(*(find_events_about(self.log, name, about, reads) for name in names))
+        per_workspace = await asyncio.gather(*(find_events_about(self.log, name, about, reads) for name in names))
         by_trace: dict[str, list[TraceEvent]] = {}
-        for name, events in zip(names, found, strict=True):
+        for name, events in zip(names, per_workspace, strict=True):
             for event in events:
                 if id_ := trace_id_of(event):
                     by_trace.setdefault(id_, []).append(TraceEvent(name, event))
@@ -303,8 +309,10 @@ class TraceReader:
 def _find_periods(spans: list[TraceSpan], around: str, *, has_all: bool) -> list[Period]:
     """Return when the events of a trace can have been written: while its scripts ran, or near the position `around`."""
     if around and not spans:
-        at_us = parse_position(around)[0] * 1000
+        at_ms, _ = parse_position(around)
+        at_us = at_ms * 1000
         return [(at_us - AROUND_US, at_us + AROUND_US)]
+    # If spans were dropped, any remaining span may have run a script.
     return [(span.begin_us, span.end_us) for span in spans if span.kind == "script" or not has_all]
 
 
