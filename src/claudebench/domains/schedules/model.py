@@ -73,7 +73,7 @@ class ScheduleNameRequest(ScheduleRequest):
 
 
 class ScheduleSpec(msgspec.Struct, omit_defaults=True):
-    """The settings of a schedule. Exactly one of `cron` and `every` is set. `text` is that of its tasks."""
+    """The settings of a schedule. Exactly one of `cron` and `every` is set. `text` is the text of its tasks."""
 
     text: str
     cron: str = ""
@@ -106,7 +106,10 @@ class ScheduledRun(msgspec.Struct, rename="camel", omit_defaults=True):
 
 @dataclass(frozen=True)
 class StoredSchedule:
-    """A schedule. `next_ms` is None while it is paused; `last_status` is '' if the last task is deleted."""
+    """A schedule as the store keeps it. `next_ms` is None while it is paused.
+
+    `last` is the number of the last task that it created, or 0. `last_status` is '' if that task has been deleted.
+    """
 
     name: str
     next_ms: int | None
@@ -154,7 +157,7 @@ class Schedule(msgspec.Struct, rename="camel", kw_only=True):
     problem: Annotated[str, Meta(description="Why the run that is due cannot start")] | UnsetType = UNSET
     created_at: str
     created_by: Annotated[str, Meta(description="Id of the instance that created it")] | UnsetType = UNSET
-    member: Annotated[str, Meta(description="Whose it and its tasks are; absent for the owner")] | UnsetType = UNSET
+    member: Annotated[str, Meta(description="The member who created it; absent for the owner")] | UnsetType = UNSET
 
 
 class SchedulePage(msgspec.Struct):

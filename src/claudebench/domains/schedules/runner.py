@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from math import inf
 from random import sample
 from time import monotonic
@@ -41,13 +42,13 @@ if TYPE_CHECKING:
 
 RUNS_MAX = 100  # of one schedule after an outage
 RETRIES_MAX = 20  # of schedules that are blocked, in one round
-SET_BACK_MS = 3_600_000
+SET_BACK_MS = 3_600_000  # if the store's clock moves back by more than this, all next runs are calculated again
 _log_invalid = ThrottledLog.to_log("error")
 
 
 @dataclass(slots=True)
 class ScheduleRunner:
-    """The background job of one server. `given_ms` injects the time in tests."""
+    """The background job that finds due schedules and runs them. `given_ms` injects the time in tests."""
 
     store: ScheduleStore
     leadership: Leadership
@@ -84,9 +85,11 @@ class ScheduleRunner:
                 return
             if due.now_ms < due.planned_ms - SET_BACK_MS:
                 await self._replan(workspace, due)
-            elif due.problems and (lease := await self.leadership.lead(workspace)):
-                for name in _select(due.problems):
-                    await self._try_run(lease, name)
+            elif due.problems:  # it has an entry for every due schedule, with or without a problem
+                lease = await self.leadership.lead(workspace)
+                if lease:
+                    for name in _select(due.problems):
+                        await self._try_run(lease, name)
 
     def _workspaces_to_check(self) -> list[str]:
         """Return the workspaces that changed, those with a run that is due, and some others in turn."""
@@ -95,6 +98,7 @@ class ScheduleRunner:
         return list(dict.fromkeys((*waiting, *self._rotation())))
 
     def _update(self, workspace: str, due: DueSchedules) -> None:
+        """Record a workspace's blocked schedules, and the monotonic time at which to check it next."""
         if not due.problems:
             self.problems.pop(workspace, None)
         for name, problem in due.problems.items():
@@ -102,7 +106,8 @@ class ScheduleRunner:
                 self._report(workspace, name, problem)
         offset_s = due.now_ms / 1000 - monotonic()
         if abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:  # the clock of the store was set, or this machine slept
-            self._clock_offset_s, self._check_at_s = offset_s, dict.fromkeys(self._check_at_s, 0.0)
+            self._clock_offset_s = offset_s
+            self._check_at_s = dict.fromkeys(self._check_at_s, 0.0)  # check all workspaces now
         if due.next_ms is None:
             self._check_at_s.pop(workspace, None)
         else:
@@ -149,23 +154,27 @@ class ScheduleRunner:
 
 
 def _select(problems: dict[str, str]) -> list[str]:
-    """Return the schedules to run now: all without a problem, and some of the others, whose runs are refused again."""
+    """Return the schedules to run now: all without a problem, and a random sample of the blocked ones to retry."""
+    ready = [name for name, problem in problems.items() if not problem]
     blocked = [name for name, problem in problems.items() if problem]
-    return [name for name, problem in problems.items() if not problem] + sample(blocked, min(len(blocked), RETRIES_MAX))
+    return ready + sample(blocked, min(len(blocked), RETRIES_MAX))
 
 
 def plan_runs(timing: Timing, missed: Missed, due_ms: int, now_ms: int) -> Iterator[RunPlan]:
-    """Yield the runs of a schedule that has been due since `due_ms`, the oldest first."""
-    due = newest_occurrences(timing, due_ms, now_ms, RUNS_MAX + 1 if missed == "all" else 2)
-    if missed == "all":
-        runs = due[-RUNS_MAX:]
-    elif missed == "latest" or now_ms - due[-1] <= MINUTE_MS:
-        runs = due[-1:]
-    else:
-        runs = list[int]()
-    left_out = due[: len(due) - len(runs)]
-    missed_ms = left_out[-1] if left_out else None
-    for run_ms, next_ms in zip(runs or (None,), (*runs[1:], timing.next_after(now_ms)), strict=True):
+    """Yield the runs of a schedule that has been due since `due_ms`, the oldest first.
+
+    If nothing is to run, a single plan records the missed occurrences and advances the schedule.
+    """
+    runs_max = RUNS_MAX if missed == "all" else 1
+    occurrences = newest_occurrences(timing, due_ms, now_ms, runs_max + 1)  # the extra one is the last missed one
+    upcoming_ms = timing.next_after(now_ms)
+    is_late = now_ms - occurrences[-1] > MINUTE_MS
+    if missed == "skip" and is_late:
+        yield RunPlan(due_ms, run_ms=None, next_ms=upcoming_ms, missed_ms=occurrences[-1])
+        return
+    runs = occurrences[-runs_max:]
+    missed_ms = occurrences[0] if len(occurrences) > runs_max else None
+    for run_ms, next_ms in pairwise([*runs, upcoming_ms]):
         yield RunPlan(due_ms, run_ms, next_ms, missed_ms)
         due_ms = next_ms
-        missed_ms = None
+        missed_ms = None  # only the first plan records the missed occurrences

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from itertools import islice
 from math import inf
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.lease import RoleLease
     from claudebench.core.store.origin import Origin
     from claudebench.core.store.resp import Argument
+    from claudebench.domains.tasks.model import Status
 
 CREATE = LuaScript(__package__, "create")
 DELETE = LuaScript(__package__, "delete")
@@ -143,9 +144,9 @@ class ScheduleRecord(NamedTuple):
 
 
 class RunPlan(NamedTuple):
-    """What happens to a schedule that is due since `due_ms`.
+    """One step that advances a schedule from its due time `due_ms` to `next_ms`.
 
-    `run_ms` is the occurrence to run. Those before it, until `missed_ms`, are left out.
+    `run_ms` is the occurrence to run, if any. The occurrences from `due_ms` to `missed_ms` are recorded as missed.
     """
 
     due_ms: int
@@ -200,11 +201,11 @@ class ScheduleStore:
         """Create a task now and return its id."""
         schedule = record.schedule
         task = self._task_arguments(record, {})
-        position, n = await self.connection.change(
+        position, task_number = await self.connection.change(
             TRIGGER, origin, schedule.name, schedule.version, schedule.spec.overlap, *task
         )
-        await self.connection.witness.reserve(origin.workspace, n)
-        return Change(position.decode(), f"t-{n}")
+        await self.connection.witness.reserve(origin.workspace, task_number)
+        return Change(position.decode(), f"t-{task_number}")
 
     async def run(self, origin: Origin, lease: RoleLease, record: ScheduleRecord, plan: RunPlan) -> bool:
         """Apply a plan. Return False if the queue is full; the schedule is still due then.
@@ -221,24 +222,22 @@ class ScheduleStore:
         return bool(is_handled)
 
     async def replan(self, workspace: str, schedules: Iterable[StoredSchedule], due: DueSchedules) -> int:
-        """Continue with the first runs after `due.now_ms`, and return the number of schedules that this changed."""
-        rows = [
-            argument
-            for each in schedules
-            if each.next_ms is not None and each.zone
-            for argument in (each.name, each.next_ms, each.timing.next_after(due.now_ms))
-        ]
-        return int(await self.connection.run(REPLAN, workspace, due.planned_ms, due.now_ms, *rows))
+        """Set each active schedule to its first run after `due.now_ms`, and return how many this changed."""
+        changes: list[Argument] = []
+        for schedule in schedules:
+            if schedule.next_ms is not None and schedule.zone:
+                changes += (schedule.name, schedule.next_ms, schedule.timing.next_after(due.now_ms))
+        return int(await self.connection.run(REPLAN, workspace, due.planned_ms, due.now_ms, *changes))
 
     async def due(self, workspace: str, given_ms: str) -> DueSchedules:
         now_ms, planned_ms, next_ms, *rows = await self.connection.run(DUE, workspace, given_ms)
-        texts = [each.decode() for each in rows]
+        texts = [value.decode() for value in rows]
         problems = dict(zip(texts[::2], texts[1::2], strict=True))
         return DueSchedules(now_ms, planned_ms, None if next_ms < 0 else next_ms, problems)
 
     async def get(self, workspace: str, name: str, given_ms: str) -> ScheduleRecord:
         now_ms, task, row, history = await self.connection.run(GET, workspace, given_ms, name)
-        return ScheduleRecord(now_ms, _parse_schedule(row), task, [_decode_run(each) for each in history])
+        return ScheduleRecord(now_ms, _parse_schedule(row), task, [_decode_run(run) for run in history])
 
     async def list(self, workspace: str, given_ms: str) -> list[StoredSchedule]:
         """Return all schedules, the next one to run first."""
@@ -246,7 +245,7 @@ class ScheduleStore:
         return [_parse_schedule(row) for row in rows]
 
     def _task_arguments(self, record: ScheduleRecord, occurrence: dict[str, str]) -> tuple[Argument, ...]:
-        """Return the arguments `task queue_max aging_setting`. The metadata of the task name its schedule."""
+        """Return the script arguments `task queue_max aging_setting`. The task's metadata names its schedule."""
         request = _decode_task(record.task)
         request.metadata |= {"schedule": record.schedule.name, **occurrence}
         return _pack(task_to_create(request, member=record.schedule.spec.member)), self.queue_max, self.priority_aging
@@ -257,8 +256,10 @@ def _times(spec: ScheduleSpec) -> dict[str, str]:
 
 
 def _parse_schedule(row: list[Any]) -> StoredSchedule:
-    name, next_ms, last_status, spec, version, created_ms, created_by, last, problem = (each.decode() for each in row)
+    name, next_ms, last_status, spec, version, created_ms, created_by, last, problem = (value.decode() for value in row)
     spec = _decode_spec(spec)
+    if not problem and not load_zone(spec.tz):
+        problem = f"this server has no time zone {spec.tz}; install tzdata"
     return StoredSchedule(
         name=name,
         next_ms=None if float(next_ms) == inf else int(next_ms),
@@ -268,7 +269,7 @@ def _parse_schedule(row: list[Any]) -> StoredSchedule:
         created_ms=int(created_ms),
         created_by=created_by,
         last=int(last or 0),
-        problem=problem or ("" if load_zone(spec.tz) else f"this server has no time zone {spec.tz}; install tzdata"),
+        problem=problem,
     )
 
 
@@ -284,7 +285,7 @@ async def create(request: model.ScheduleCreateRequest, context: Context, schedul
         overlap=request.overlap,
         member=context.identity.member,
     )
-    task = check_size("task", _encode(_given_fields(request.task)), model.TASK_MAX)
+    task = check_size("task", _encode(_non_default_fields(request.task)), model.TASK_MAX)
     now_ms = await schedules.read_time(context.workspace, context.given_ms)
     context.record_change(
         await schedules.create(context.origin(), request.name, spec, task, now_ms, replace=request.replace)
@@ -292,11 +293,15 @@ async def create(request: model.ScheduleCreateRequest, context: Context, schedul
     return await _read(request.name, context, schedules)
 
 
-def _given_fields(task: TaskCreateRequest) -> dict[str, Any]:
+def _non_default_fields(task: TaskCreateRequest) -> dict[str, Any]:
     """Return the fields of a request that differ from their defaults."""
     default = TaskCreateRequest(text="")
-    fields = ((each.encode_name, getattr(task, each.name), getattr(default, each.name)) for each in _TASK_FIELDS)
-    return {name: value for name, value, default_value in fields if value != default_value}
+    values = {}
+    for field in _TASK_FIELDS:
+        value = getattr(task, field.name)
+        if value != getattr(default, field.name):
+            values[field.encode_name] = value
+    return values
 
 
 _TASK_FIELDS = msgspec.structs.fields(TaskCreateRequest)
@@ -304,35 +309,35 @@ _TASK_FIELDS = msgspec.structs.fields(TaskCreateRequest)
 
 async def _read(name: str, context: Context, schedules: ScheduleStore) -> model.Schedule:
     record = await schedules.get(context.workspace, name, context.given_ms)
-    return model.Schedule(**_schedule_fields(record.schedule))
+    return _public_schedule(record.schedule)
 
 
-def _schedule_fields(stored: model.StoredSchedule) -> dict[str, Any]:
+def _public_schedule(stored: model.StoredSchedule) -> model.Schedule:
     spec = stored.spec
-    return {
-        "name": stored.name,
-        "state": "paused" if stored.next_ms is None else "active",
-        "cron": spec.cron or UNSET,
-        "every": spec.every or UNSET,
-        "tz": spec.tz,
-        "missed": spec.missed,
-        "overlap": spec.overlap,
-        "text": spec.text,
-        "next_run": UNSET if stored.next_ms is None else stored.format_time(stored.next_ms),
-        "last_task": f"t-{stored.last}" if stored.last else UNSET,
-        "last_task_status": stored.last_status or UNSET,
-        "problem": stored.problem or UNSET,
-        "created_at": iso(stored.created_ms),
-        "created_by": stored.created_by or UNSET,
-        "member": spec.member or UNSET,
-    }
+    return model.Schedule(
+        name=stored.name,
+        state="paused" if stored.next_ms is None else "active",
+        cron=spec.cron or UNSET,
+        every=spec.every or UNSET,
+        tz=spec.tz,
+        missed=spec.missed,
+        overlap=spec.overlap,
+        text=spec.text,
+        next_run=UNSET if stored.next_ms is None else stored.format_time(stored.next_ms),
+        last_task=f"t-{stored.last}" if stored.last else UNSET,
+        last_task_status=cast("Status", stored.last_status) if stored.last_status else UNSET,
+        problem=stored.problem or UNSET,
+        created_at=iso(stored.created_ms),
+        created_by=stored.created_by or UNSET,
+        member=spec.member or UNSET,
+    )
 
 
 @handler("schedule.list", right="read", consistency=LINEARIZABLE, changes=False)
 async def list_(request: model.ListSchedules, context: Context, schedules: ScheduleStore) -> model.SchedulePage:  # noqa: ARG001
     """Return the schedules of the workspace, the next one to run first."""
     stored = await schedules.list(context.workspace, context.given_ms)
-    return model.SchedulePage([model.Schedule(**_schedule_fields(each)) for each in stored])
+    return model.SchedulePage([_public_schedule(schedule) for schedule in stored])
 
 
 @handler("schedule.get", right="read", consistency=LINEARIZABLE, changes=False)
@@ -347,14 +352,15 @@ async def get(
         )
     upcoming = islice(_runs_from(stored), model.UPCOMING if stored.zone else 0)
     return model.ScheduleDetails(
-        **_schedule_fields(stored),
+        **msgspec.structs.asdict(_public_schedule(stored)),
         task=Raw(task),
-        upcoming=[stored.format_time(each) for each in upcoming],
-        history=[_show_run(each, stored) for each in history],
+        upcoming=[stored.format_time(run_ms) for run_ms in upcoming],
+        history=[_show_run(run, stored) for run in history],
     )
 
 
 def _runs_from(stored: model.StoredSchedule) -> Iterator[int]:
+    """Yield the times of a schedule's next runs without end, or nothing if it is paused."""
     run_ms = stored.next_ms
     while run_ms is not None:
         yield run_ms

@@ -36,18 +36,19 @@ class Timing(Protocol):
         """Return the first occurrence later than `ms`."""
 
     def earlier(self, ms: int) -> Iterator[int]:
-        """Yield about the occurrences before `ms`, newest first; those near a clock change can be wrong."""
+        """Yield estimates of the occurrences before `ms`, newest first, as starting points for a search."""
 
 
 @dataclass(frozen=True, slots=True)
 class IntervalTiming:
-    """Every `every_ms` from `start_ms`."""
+    """Occurrences at the fixed interval `every_ms`, counted from `start_ms`."""
 
     start_ms: int
     every_ms: int
 
     def next_after(self, ms: int) -> int:
-        return self.start_ms + ((ms - self.start_ms) // self.every_ms + 1) * self.every_ms
+        elapsed_intervals = (ms - self.start_ms) // self.every_ms
+        return self.start_ms + (elapsed_intervals + 1) * self.every_ms
 
     def earlier(self, ms: int) -> Iterator[int]:
         return count(ms - self.every_ms, -self.every_ms)
@@ -66,15 +67,21 @@ class CronTiming:
         Raises:
             CronSimError: the expression is invalid, or has no match in the next 50 years.
         """
-        if len(fields := self.expression.split()) != FIELDS:
+        fields = self.expression.split()
+        if len(fields) != FIELDS:
             raise CronSimError(f"it has {len(fields)} fields")
         now = datetime.fromtimestamp(ms // 1000, self.zone)
-        if fields[1] == "*":
+        hour_field = fields[1]
+        if hour_field == "*":
             cron = CronSim(self.expression, now)
-            if datetime.fromtimestamp(ms // 1000 + 7200, self.zone).utcoffset() != now.utcoffset():
-                cron.minutes.add(-1)  # a single minute would let cronsim leap an hour, past a repeated half hour
+            in_two_hours = datetime.fromtimestamp(ms // 1000 + 7200, self.zone)
+            if in_two_hours.utcoffset() != now.utcoffset():
+                # The clocks are about to change. With a single minute value, cronsim advances by whole hours and can
+                # skip a repeated half hour. A second value, which never matches, prevents that.
+                cron.minutes.add(-1)
             matches = map(_to_ms, cron)
         else:
+            # Match local times without a zone, so that a repeated time runs only once.
             matches = map(self._resolve, CronSim(self.expression, now.replace(tzinfo=None, fold=0)))
         for occurrence_ms in matches:
             if occurrence_ms > ms:
@@ -87,7 +94,7 @@ class CronTiming:
             yield _to_ms(match.replace(tzinfo=self.zone))
 
     def _resolve(self, local: datetime) -> int:
-        """Return the instant of a local time, or that of the next valid minute."""
+        """Convert a local time to Unix milliseconds. If a clock change skips it, use the next valid minute."""
         while True:
             instant = local.replace(tzinfo=self.zone).astimezone(UTC)
             if instant.astimezone(self.zone).replace(tzinfo=None, fold=0) == local:
@@ -157,17 +164,18 @@ def _invalid(path: str, message: str, **data: str | None) -> InvalidParams:
 
 
 def newest_occurrences(timing: Timing, first_ms: int, now_ms: int, limit: int) -> list[int]:
-    """Return the last `limit` occurrences from `first_ms`, which is one, until `now_ms`.
+    """Return the last `limit` occurrences from the occurrence `first_ms` until `now_ms`, oldest first.
 
     The search goes back from `now_ms`, so that a long outage costs no more than a short one.
     """
     matches = limit
     while True:
+        # Step back by `matches` estimated occurrences, then list the exact ones from there.
         earlier = takewhile(lambda ms: ms > first_ms, timing.earlier(now_ms))
         start_ms = next(islice(earlier, matches - 1, None), first_ms)
-        found = list(_between(timing, start_ms, now_ms))
-        if start_ms == first_ms or len(found) >= limit:
-            return found[-limit:] or [first_ms]
+        occurrences = list(_between(timing, start_ms, now_ms))
+        if start_ms == first_ms or len(occurrences) >= limit:
+            return occurrences[-limit:] or [first_ms]
         matches *= 2  # where a clock change skips local times, several matches are one occurrence
 
 

@@ -12,9 +12,11 @@ if not current then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'n
 if redis.call('HGET', k_schedule(name), 'version') ~= version then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' was replaced meanwhile; repeat the call', 'name', name)
 end
-if (current == 'inf') == (next_ms == 'inf') then return {last_position()} end
+local is_paused = current == 'inf'
+local should_pause = next_ms == 'inf'
+if is_paused == should_pause then return {last_position()} end
 miss_due(name)
 plan_run(name, next_ms, read_ms)
 redis.call('HDEL', k_schedule(name), 'problem')
-if next_ms == 'inf' then return {emit('schedule.paused', name, cjson.encode({name = name}))} end
+if should_pause then return {emit('schedule.paused', name, cjson.encode({name = name}))} end
 return {emit('schedule.resumed', name, '{"name":"' .. name .. '","nextMs":' .. next_ms .. '}')}

@@ -8,8 +8,11 @@
 if tonumber(redis.call('HGET', k_meta, 'schedulesMs')) ~= tonumber(planned_ms) then return 0 end
 local count = 0
 for at = 3, #ARGV, 3 do
-  if redis.call('ZSCORE', k_schedules, ARGV[at]) == ARGV[at + 1] then
-    count = count + redis.call('ZADD', k_schedules, 'CH', ARGV[at + 2], ARGV[at])
+  local name = ARGV[at]
+  local old_ms = ARGV[at + 1]
+  local new_ms = ARGV[at + 2]
+  if redis.call('ZSCORE', k_schedules, name) == old_ms then
+    count = count + redis.call('ZADD', k_schedules, 'CH', new_ms, name)
   end
 end
 redis.call('HSET', k_meta, 'schedulesMs', read_ms)

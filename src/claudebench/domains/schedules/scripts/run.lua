@@ -15,12 +15,15 @@ if not next_due or tonumber(next_due) ~= plan.due_ms or redis.call('HGET', k_sch
 end
 if now_ms < (plan.run_ms or plan.due_ms) then return refuse(CONFLICT, 'the schedule is not due') end
 
-local busy, new = plan.run_ms and is_busy(name, overlap), cmsgpack.unpack(task)
-local problem = plan.run_ms and not busy and refuse_tasks({new}, queue_max)
-if problem then
-  if redis.call('HGET', k_schedule(name), 'problem') == problem[2] then return {last_position(), 0} end
-  redis.call('HSET', k_schedule(name), 'problem', problem[2])
-  local run = '"scheduledMs":' .. plan.run_ms .. ',"reason":' .. cjson.encode(problem[2])
+local busy = plan.run_ms and is_busy(name, overlap)
+local new = cmsgpack.unpack(task)
+local task_refusal
+if plan.run_ms and not busy then task_refusal = refuse_tasks({new}, queue_max) end
+if task_refusal then
+  local message = task_refusal[2]
+  if redis.call('HGET', k_schedule(name), 'problem') == message then return {last_position(), 0} end
+  redis.call('HSET', k_schedule(name), 'problem', message)
+  local run = '"scheduledMs":' .. plan.run_ms .. ',"reason":' .. cjson.encode(message)
   return {emit('schedule.blocked', name, record_run(name, 'blocked', run)), 0}
 end
 
@@ -32,5 +35,7 @@ if busy then
   local run = '"scheduledMs":' .. plan.run_ms
     .. ',"taskId":"t-' .. redis.call('HGET', k_schedule(name), 'last') .. '"'
   position = emit('schedule.skipped', name, record_run(name, 'skipped', run))
-elseif plan.run_ms then position = start_task(name, plan.run_ms, new, aging_setting) end
+elseif plan.run_ms then
+  position = start_task(name, plan.run_ms, new, aging_setting)
+end
 return {position, 1}

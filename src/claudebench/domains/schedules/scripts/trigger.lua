@@ -6,9 +6,9 @@
 -- `task` is a `TaskToCreate` (MessagePack). Returns {position, number of the task}; fails with LIMIT if the queue is
 -- full, and with CONFLICT if the last task has not finished and `overlap` is 'skip'.
 if refuse_schedule(name) then return refuse_schedule(name) end
-local found = redis.call('HGET', k_schedule(name), 'version')
-if not found then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
-if found ~= version then
+local stored_version = redis.call('HGET', k_schedule(name), 'version')
+if not stored_version then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end
+if stored_version ~= version then
   return refuse(CONFLICT, 'the schedule ' .. name .. ' was replaced meanwhile; repeat the call', 'name', name)
 end
 if is_busy(name, overlap) then

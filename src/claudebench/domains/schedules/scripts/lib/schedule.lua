@@ -33,8 +33,9 @@ end
 
 local function schedule_row(name, next_ms)
   local row = redis.call('HMGET', k_schedule(name), 'spec', 'version', 'createdMs', 'createdBy', 'last', 'problem')
-  for each = 1, 6 do row[each] = row[each] or '' end
-  return {name, next_ms, status_of(row[5]), unpack(row)}
+  for index = 1, 6 do row[index] = row[index] or '' end
+  local last_task = row[5]
+  return {name, next_ms, status_of(last_task), unpack(row)}
 end
 
 local function record_run(name, outcome, fields)
@@ -57,6 +58,7 @@ end
 local function start_task(name, scheduled_ms, new, aging_setting)
   local _, n = new_task(new, aging_setting)
   redis.call('HSET', k_schedule(name), 'last', n)
-  local run = '"taskId":"t-' .. n .. '"' .. (scheduled_ms ~= '' and ',"scheduledMs":' .. scheduled_ms or '')
+  local run = '"taskId":"t-' .. n .. '"'
+  if scheduled_ms ~= '' then run = run .. ',"scheduledMs":' .. scheduled_ms end
   return emit('schedule.triggered', name, record_run(name, 'triggered', run)), n
 end
