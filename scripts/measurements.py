@@ -22,7 +22,7 @@ from claudebench.bench.patterns.run import select_figures
 from claudebench.bench.patterns.tables import CLAIMS, create_tables, explain, format_faults, format_ms, format_usage
 from claudebench.bench.recovery import RecoveryReport
 from claudebench.bench.run import COLUMNS, format_row
-from claudebench.cli.commands.drill import COMPARISON, FAULTS, format_fault
+from claudebench.cli.commands.drill import COMPARISON_COLUMNS, FAULT_COLUMNS, format_fault
 from claudebench.server.app import COMMANDS
 from claudebench.server.dashboard.pattern_figures import FILE_NAME, PATTERNS
 
@@ -95,9 +95,9 @@ def page() -> str:
         patterns="\n\n".join((*tables, explain(patterns), f"{patterns.machine}, {patterns.measured_at.date()}.")),
         recovery="\n\n".join(
             (
-                _table(COMPARISON, recovery.compare()),
+                _table(COMPARISON_COLUMNS, recovery.compare()),
                 "All failures:",
-                _table(FAULTS, map(format_fault, recovery.rows)),
+                _table(FAULT_COLUMNS, map(format_fault, recovery.rows)),
                 f"{recovery.machine}, {recovery.measured_at.date()}.",
             )
         ),

@@ -1,4 +1,4 @@
-"""The person who runs a command, and the workspace of the working directory."""
+"""The user who runs a command, and the working directory's workspace."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def current_workspace() -> str:
 
 
 def default_workspace() -> str:
-    """Return the workspace of commands without `--workspace`: outside a repository, the default of the server."""
+    """Return the workspace that commands use without `--workspace`. Outside a repository, it is the server default."""
     if name := os.environ.get("CLAUDEBENCH_WORKSPACE") or current_workspace():
         return name
     from claudebench.settings import load
@@ -30,12 +30,13 @@ def default_workspace() -> str:
 
 
 def author_name() -> str:
-    """Return who writes a text outside an agent session. The program of a worker must not pass for the person."""
+    """Return the author name for a comment or message that is written outside an agent session."""
+    # A worker sets this variable for its program, which must not write under the user's name.
     return "worker" if os.environ.get("CLAUDEBENCH_TASK") else person_name()
 
 
 def person_name() -> str:
-    """Return the name of the user, in a form that an instance can have."""
+    """Return the user's login name, converted to a valid instance name."""
     from claudebench.identity import RESERVED_NAMES
 
     name = re.sub(r"[^a-z0-9]+", "-", getpass.getuser().lower()).strip("-")[:32]

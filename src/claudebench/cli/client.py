@@ -1,10 +1,10 @@
-"""The client of the command line.
+"""The API client that the command line uses.
 
-It reports each failure at once, since a person can repeat the command. Only for a used-up rate limit it waits: some
-commands make many calls, and a script may not look at the exit status.
+It reports a failure at once, because the user can repeat the command. The exception is a rate limit, where it waits:
+some commands make many calls, and a script may not check the exit status.
 
-A command runs with the rights of an agent. It gets the token of the person only if it needs that, and only here:
-see `TerminalClient.call` and `_repeats_as_person`.
+A command starts with an agent's rights. It uses the user's personal token (the operator's or a member's) only when it
+needs to. `TerminalClient.call` and `TerminalClient._client_for_retry` make that decision.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ T = TypeVar("T")
 SESSION_VARIABLE = "CLAUDE_CODE_SESSION_ID"
 DATA_DIR_HEADER = b"claudebench-data-dir"
 PROOF_HEADER = b"claudebench-token-proof"
-PIDS_MAX = 8
+PIDS_MAX = 8  # ancestor processes sent to the server, which finds the calling agent's session by them
 AGENTS_MAX = 500
 RECONNECT_S = 0.5
-QUIET_S = 60.0
-START_WITHIN_S = 60.0  # of the own server; unlike a hook, a command has no agent that gives up
+QUIET_S = 60.0  # failures less than this far apart count as one outage, which is reported once
+START_WITHIN_S = 60.0  # for the user's own server; longer than in a hook, where the agent would time out
 
 
 def connect(
@@ -67,7 +67,7 @@ def connect(
     timeout_s: float = TIMEOUT_S,
     may_create: bool = False,
 ) -> TerminalClient:
-    """Return a client of the server at `url`, or of this user's own server if it is empty; that is started.
+    """Return a client for the server at `url`. An empty URL means the user's own server, which is started if needed.
 
     Raises:
         SettingsError: the URL, the file or the token is invalid, or a variable is not written in capitals.
@@ -84,40 +84,50 @@ def connect(
 
 
 def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
-    """Return the workspace that a person means. Those of the user's repositories exist before their first change."""
+    """Expand the client's workspace name, which the user may have abbreviated, to the full name.
+
+    The workspaces of the user's repositories count as existing even if the server has no data for them yet.
+    """
     name = client.workspace
-    own = read_names().owners
-    if name in own or (may_create and without_hash(name) != name):
+    local_workspaces = read_names().owners
+    has_hash = without_hash(name) != name
+    if name in local_workspaces or (may_create and has_hash):
         return name
     client.select_workspace("")
     try:
-        found = client.call("workspace.get", name=name)
+        reply = client.call("workspace.get", name=name)
     except NotFound:
-        if (name := expand_workspace(name, own)) in own or may_create:
+        name = expand_workspace(name, local_workspaces)
+        if name in local_workspaces or may_create:
             return name
         raise
     except (Unavailable, TimedOut, UnknownCommand):  # the command itself may work, from a cache or on an older build
-        return expand_workspace(name, own)
-    for other in found["similar"][:1]:
-        print_note(f"claudebench: {name} is a workspace of its own; for the repository, use --workspace {other}")
-    return str(found["workspace"])
+        return expand_workspace(name, local_workspaces)
+    if similar := reply["similar"]:
+        print_note(f"claudebench: {name} is a workspace of its own; for the repository, use --workspace {similar[0]}")
+    return str(reply["workspace"])
 
 
 def start_own_server(url: str) -> None:
-    """Start this user's own server if `url` is empty and the user has set one up. Print why that fails."""
+    """Start the user's own server if `url` is empty and one has been set up. If it fails to start, print the reason."""
     if not url and not find_membership():
         from claudebench.agents.programs.server_start import ABSENT, ServerStarter
         from claudebench.settings import load
 
-        if (problem := ServerStarter(load().data_dir).ensure_running(within_s=START_WITHIN_S)) not in {"", ABSENT}:
+        problem = ServerStarter(load().data_dir).ensure_running(within_s=START_WITHIN_S)
+        if problem not in {"", ABSENT}:
             print_note(f"the server {problem}")
 
 
 def find_person_token(client: TerminalClient) -> str:
-    """Return the token of the person for the server of a client, or ''. A token that was given is never replaced."""
+    """Return the user's personal token for the client's server: their member token or the operator token.
+
+    Returns '' if there is none, or if the user passed a token explicitly, which must not be replaced.
+    """
     token = client.options()["token"]
-    if (joined := find_membership(client.url)) and token in {"", read_token_file(joined.agent_token_file)}:
-        return read_token_file(joined.token_file)
+    membership = find_membership(client.url)
+    if membership and token in {"", read_token_file(membership.agent_token_file)}:
+        return read_token_file(membership.token_file)
     return "" if token else client.find_operator_token()
 
 
@@ -126,37 +136,42 @@ def _print_age(age_s: int) -> None:
 
 
 class TerminalClient(client.Client):
-    """A client that can change its workspace and headers. While it `is_following`, calls outlast a server's restart."""
+    """A client that can change its workspace and headers, and that switches to the user's token when needed."""
 
     is_following = False
+    """Whether calls wait for a server that has gone away, as commands with `--follow` do."""
     acts_as_person: Literal["never", "if needed", "always"] = "if needed"
-    """`never` is for commands that take the name of a method, `always` for those that the guard denies as a whole."""
-    _person: TerminalClient | None = None
-    _failed_s = -inf
+    """When a refused call is repeated with the user's personal token.
+
+    `never` is for commands that call any method by name. `always` is for commands that the guard denies to agents.
+    """
+    _user_client: TerminalClient | None = None
+    _last_failure_s = -inf
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
 
     def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
-        """Run a command. One for persons gets that token at once, or the audit would show a refused agent first."""
+        """Run a command, with the user's personal token if the command is known to need it."""
+        # Trying an agent's rights first would leave a refused call in the audit log.
         if method in FOR_PERSONS and self.acts_as_person != "never":
             with suppress(Unavailable, TimedOut):  # the call reports this, or waits for the server
-                self._find_person()
-            if self._person:
-                return self._person.call(method, metadata, **params)
+                self._find_user_client()
+            if self._user_client:
+                return self._user_client.call(method, metadata, **params)
         return super().call(method, metadata, **params)
 
     def close(self) -> None:
-        """Close the idle connections, also those that carry the token of the person."""
+        """Close the idle connections, including those that use the user's personal token."""
         super().close()
-        if person := self._person:
-            self._person = None
-            person.close()
+        if user_client := self._user_client:
+            self._user_client = None
+            user_client.close()
 
     def find_operator_token(self) -> str:
-        """Return the token in the data directory of the server, or '' unless it runs here as the same user.
+        """Return the operator token from the server's data directory, or '' unless it runs here as the same user.
 
-        The server must prove that it has the token, because a tunnel or a program of an agent can name any directory.
+        The server must prove that it knows the token, because a tunnel or an agent's program can name any directory.
         """
         until_s = monotonic() + self.timeout_s
         connection = self._connect(until_s)
@@ -165,7 +180,9 @@ class TerminalClient(client.Client):
             if DATA_DIR_HEADER not in headers or find_peer_user(connection.socket) != os.geteuid():
                 return ""
             token = read_token_file(Path(unquote(headers[DATA_DIR_HEADER].decode("latin-1")), "token"))
-            proof = prove_token(token, connection.socket.getsockname()[1], connection.socket.getpeername()[1])
+            client_port = connection.socket.getsockname()[1]
+            server_port = connection.socket.getpeername()[1]
+            proof = prove_token(token, client_port, server_port)
             return token if headers.get(PROOF_HEADER) == proof else ""
         except SettingsError:  # the file cannot be read
             return ""
@@ -175,7 +192,7 @@ class TerminalClient(client.Client):
             connection.close()
 
     def is_of_another_user(self) -> bool:
-        """Whether the server belongs to a user of this machine who would not get a token."""
+        """Return whether the server belongs to another user of this machine, who must not receive a token."""
         until_s = monotonic() + self.timeout_s
         with suppress(OSError, Unavailable, TimedOut), closing(self._connect(until_s)) as connection:
             connection.exchange(self._live_line, b"", until_s)
@@ -197,57 +214,72 @@ class TerminalClient(client.Client):
         self._select_workspace(name)
 
     def _send(self, body: bytes, read: Callable[[bytes], T], attempts: Attempts) -> T:
-        waiting = Attempts(self.timeout_s)
+        """Send a request. Retry after a rate limit, after an outage while following, or with the user's token."""
+        rate_limit_attempts = Attempts(self.timeout_s)
         while True:
             try:
                 return super()._send(body, read, attempts)
             except RateLimited as error:
-                sleep(waiting.next_delay_s(error, was_reached=True))
+                sleep(rate_limit_attempts.next_delay_s(error, was_reached=True))
             except (Unavailable, TimedOut) as error:
                 self.pause_or_raise(error)
             except Unauthorized as error:
-                left_s = attempts.until_s - monotonic()  # the person may take a while to confirm
-                if not (person := self._repeats_as_person(error)):
+                left_s = attempts.until_s - monotonic()  # read now, because the user may take a while to confirm
+                user_client = self._client_for_retry(error)
+                if not user_client:
                     raise
-                return person._send(body, read, Attempts(left_s, retries=False))  # noqa: SLF001 - of the same class
+                return user_client._send(body, read, Attempts(left_s, retries=False))  # noqa: SLF001 - of the same class
 
     def _read_stream(self, line: bytes) -> Iterator[bytes]:
         try:
             yield from super()._read_stream(line)
         except Unauthorized as error:
-            if not (person := self._repeats_as_person(error)):
+            user_client = self._client_for_retry(error)
+            if not user_client:
                 raise
-            yield from person._read_stream(line)  # noqa: SLF001 - of the same class
+            yield from user_client._read_stream(line)  # noqa: SLF001 - of the same class
 
-    def _repeats_as_person(self, refusal: Unauthorized) -> TerminalClient | None:
-        """Return the client that repeats a refused call, or None.
+    def _client_for_retry(self, refusal: Unauthorized) -> TerminalClient | None:
+        """Return a client that can repeat a refused call with the user's personal token, or None.
 
-        The guard denies agents the commands that need a person. Agents may run the others, such as `task delete`, so
-        the person must confirm those on a terminal.
+        A command that always needs this token is repeated silently, because the guard keeps agents from running it.
+        Agents may run other commands, such as `task delete`, so the user must confirm those on a terminal.
         """
-        if self.acts_as_person == "never" or not (person := self._find_person()):
+        if self.acts_as_person == "never":
             return None
-        if self.acts_as_person == "always" or refusal.data.get("reason") in {"right", "token"}:
-            return person
-        role = person.call("member.get_own")["role"] if os.isatty(0) and os.isatty(2) else ""
-        can_confirm = role == "operator" or (role == "member" and refusal.data.get("reason") == "person")
+        user_client = self._find_user_client()
+        if not user_client:
+            return None
+        reason = refusal.data.get("reason")
+        if self.acts_as_person == "always" or reason in {"right", "token"}:
+            return user_client
+        is_interactive = os.isatty(0) and os.isatty(2)  # stdin and stderr
+        role = user_client.call("member.get_own")["role"] if is_interactive else ""
+        can_confirm = role == "operator" or (role == "member" and reason == "person")
         question = f"{format_cell(refusal.message)}\nDo it as the {role}?"
-        return person if can_confirm and click.confirm(question, err=True) else None
+        if can_confirm and click.confirm(question, err=True):
+            return user_client
+        return None
 
-    def _find_person(self) -> TerminalClient | None:
-        if not self._person and (token := find_person_token(self)):
-            person = TerminalClient(**self.options() | {"token": token})
-            person.acts_as_person, person.is_following, person._headers = "never", self.is_following, self._headers
-            self._person = person
-        return self._person
+    def _find_user_client(self) -> TerminalClient | None:
+        """Return a cached copy of this client that sends the user's personal token, or None without such a token."""
+        if self._user_client:
+            return self._user_client
+        if token := find_person_token(self):
+            user_client = TerminalClient(**self.options() | {"token": token})
+            user_client.acts_as_person = "never"
+            user_client.is_following = self.is_following
+            user_client._headers = self._headers
+            self._user_client = user_client
+        return self._user_client
 
     def pause_or_raise(self, error: Unavailable | TimedOut) -> None:
         """Pause before the next attempt, or raise the error if the client is not following or never had a reply."""
         if not (self.is_following and self._was_reached):
             raise error
-        if monotonic() - self._failed_s > QUIET_S:
+        if monotonic() - self._last_failure_s > QUIET_S:
             print_note(f"waiting for the server: {error.message}")
-        self._failed_s = monotonic()
+        self._last_failure_s = monotonic()
         sleep(RECONNECT_S)
 
     def stream_events(self, types: Iterable[str], after: str) -> Iterator[dict[str, str]]:
@@ -269,8 +301,8 @@ class TerminalClient(client.Client):
             ClaudeBenchError: the token is missing or wrong, or the server cannot be reached.
         """
         until_s = monotonic() + self.timeout_s
-        own = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` can be the token of an agent
-        sender = own._find_person() or self
+        without_token = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` may be an agent's
+        sender = without_token._find_user_client() or self
         line = b"POST %b/session%b" % (self._base, b"?phone" if is_phone else b"")
         reply: dict[str, str] = self._read(sender._exchange(line, b"{}", until_s), json.loads)  # noqa: SLF001
         if "loginCode" not in reply:
@@ -283,37 +315,42 @@ class TerminalClient(client.Client):
 
 
 def select_workspace_of(client: TerminalClient, agent: str) -> None:
-    """Send the next requests to the workspace of an agent session, if a list of agents shows it."""
+    """Switch the client to the named agent's workspace, if exactly one session has that name."""
     sessions = client.call("session.list", allWorkspaces=True, limit=AGENTS_MAX)["sessions"]
-    names = [each["workspace"] for each in sessions if each["instanceId"] == agent.partition(".")[0]]
-    if len(names) == 1:  # a person has the same name in each
-        client.select_workspace(names[0])
+    session_name = agent.partition(".")[0]  # without a subagent's suffix
+    workspaces = [session["workspace"] for session in sessions if session["instanceId"] == session_name]
+    if len(workspaces) == 1:  # a user's terminal sessions have the same name in every workspace
+        client.select_workspace(workspaces[0])
 
 
 def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
-    """Run a command for the agent session around this process. Without one, the person gets a session of their own."""
+    """Run a command as the agent session that started this process, or else in a session for the user."""
     client.add_headers(_agent_headers())
     try:
         return client.call(method, metadata, **params)
     except InvalidParams as error:
         if error.data.get("reason") != "session":
             raise
-    client.add_headers(_person_headers(client.workspace))
+    client.add_headers(_user_headers(client.workspace))
     return client.call(method, metadata, **params)
 
 
 def _agent_headers() -> dict[str, str]:
+    """Return the headers by which the server finds the agent session that started this process."""
     import psutil
 
     ancestors = psutil.Process().parents()[:PIDS_MAX]
-    headers = {"Claudebench-Pids": " ".join(str(each.pid) for each in ancestors), "Claudebench-Cwd": _directory()}
+    headers = {
+        "Claudebench-Pids": " ".join(str(process.pid) for process in ancestors),
+        "Claudebench-Cwd": _quoted_cwd(),
+    }
     if session := os.environ.get(SESSION_VARIABLE):
         headers |= {"Claudebench-Session": quote(session), "Claudebench-Agent": "claude-code"}
     return headers
 
 
-def _person_headers(workspace: str) -> dict[str, str]:
-    # A session belongs to one workspace, but a person works in several.
+def _user_headers(workspace: str) -> dict[str, str]:
+    """Return the headers that identify the user's terminal session. The user has one for each workspace."""
     return {
         "Claudebench-Session": quote(f"{getpass.getuser()}@{os.uname().nodename} {workspace}".rstrip()),
         "Claudebench-Agent": person_name(),
@@ -321,7 +358,7 @@ def _person_headers(workspace: str) -> dict[str, str]:
     }
 
 
-def _directory() -> str:
+def _quoted_cwd() -> str:
     try:
         return quote(str(Path.cwd()))
     except FileNotFoundError:  # the working directory was deleted

@@ -13,11 +13,12 @@ AGENT_PROGRAMS = {"hook": "claudebench.agents.programs.hook_command", "mcp": "cl
 
 def run() -> None:
     """Run the command line. Ctrl-C while its modules are imported ends the process without a traceback."""
-    if sys.argv[1:2] and (program := AGENT_PROGRAMS.get(sys.argv[1])) and not {"-h", "--help"} & {*sys.argv}:
+    program = AGENT_PROGRAMS.get(sys.argv[1]) if sys.argv[1:] else None
+    wants_help = "-h" in sys.argv or "--help" in sys.argv
+    if program and not wants_help:
         sys.exit(import_module(program).main(sys.argv[2:]))
-    handles_interrupt = (
-        signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    )  # false if a shell ignores it for a job
+    # A shell ignores SIGINT for a background job, and then it must stay ignored.
+    handles_interrupt = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if handles_interrupt:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.disable()  # collecting garbage during the imports takes a tenth of their time and finds almost none

@@ -1,6 +1,6 @@
 """The commands of `claudebench`, and the function that runs a command line.
 
-Each command is declared in the module that its row names. A command returns its exit code, or None for 0.
+Each command is defined in the module named by its `lazy` entry. A command returns its exit code, or None for 0.
 """
 
 from __future__ import annotations
@@ -34,10 +34,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 INTERRUPTED = 128 + signal.SIGINT
+# The commands that `claudebench --help` lists. `claudebench help all` lists the rest.
 FIRST_HELP = frozenset({
     "task", "agent", "approval", "open", "halt", "resume", "undo", "guard", "init", "demo", "up", "status", "stop",
     "doctor", "uninstall", "work", "review", "restart",
 })  # fmt: skip
+# The commands that do not warn about a server that still runs an older version.
 WITHOUT_UPDATE_NOTE = frozenset({"init", "restart", "stop", "uninstall", "help", "config"})
 
 
@@ -75,7 +77,7 @@ def app(context: click.Context, url: str, token_file: Path | None, json: bool) -
 
 
 def _report_old_server() -> None:
-    """Print a line if the user's own server was started before an update, unless the command uses another one."""
+    """Warn if the user's own server was started before an update, unless the command uses another server."""
     options = {word.partition("=")[0] for word in sys.argv}
     if os.environ.get("CLAUDEBENCH_URL") or options & {"--url", "--data-dir", "--help", "-h"}:
         return
@@ -162,11 +164,11 @@ app.add_section(
     lazy("review", "commands.review", "Read the work of agents, then merge or reject it."),
     lazy("undo", "undo", "Undo what a call, an agent or a task did to your files."),
     lazy("agent", "commands.agent", "Show what the agents do, and write to one."),
-    lazy("approval", "commands.approval", "Answer the questions of agents. Needs the operator token."),
+    lazy("approval", "commands.approval", "Allow or deny agents' calls. Needs the operator token."),
     lazy("open", "commands.monitoring", "Open the dashboard in a web browser."),
     lazy("halt", "commands.agent", "Stop all agents at once."),
     lazy("resume", "commands.agent", "Let the agents work again after a halt."),
-    lazy("budget", "usage.budget", "Limit what agents use for a task and on a day."),
+    lazy("budget", "usage.budget", "Limit what agents spend per task and per day."),
     lazy("usage", "usage.report", "Show the tokens that agents have used, and what they cost."),
     lazy("guard", "guard", "Explain how the guard decides, and change its rules."),
     show_help,
@@ -179,11 +181,11 @@ app.add_section(
     lazy("demo", "commands.bench", "Watch scripted agents turn a backlog into checked commits."),
     lazy("up", "setup.up", "Start the server."),
     lazy("status", "setup.background", "Show the server on this machine."),
-    lazy("logs", "setup.logs", "Print the log of the server on this machine."),
+    lazy("logs", "setup.logs", "Print the local server's log."),
     lazy("restart", "setup.restart", "Restart the server, and finish an update."),
     lazy("stop", "setup.background", "Stop the server on this machine."),
     lazy("doctor", "setup.doctor.run", "Check the installation and suggest fixes."),
-    lazy("uninstall", "setup.init", "Restore the settings of the agents."),
+    lazy("uninstall", "setup.init", "Restore your agents' settings."),
     lazy("config", "setup.config", "Show settings and the workspace, or set up tab completion."),
     serve_tools,
 )

@@ -117,7 +117,7 @@ async def test_hints_work_in_any_folder(tmp_path: Path) -> None:
             assert f"for {agent.name}" in await agent.end_call()
         allowed = [await ada.run("approval", "allow", each["id"], "--always") for each in asked]
         for each in allowed:
-            hint = each.out.rpartition("To take it back: claudebench")[2]
+            hint = each.out.rpartition("To undo this: claudebench")[2]
             assert (await ada.run(*hint.split())).code == 0
 
 

@@ -44,17 +44,19 @@ def list_(url: str, workspace: str, token_file: Any, json: bool) -> None:
     from claudebench.cli.client import AGENTS_MAX, connect
 
     client = connect(url, workspace or None, token_file)
-    found = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
-    agents = [each for each in found if each["agent"] != person_name()]
+    sessions = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
+    agents = [session for session in sessions if session["agent"] != person_name()]
     if json:
         output.print_json({"agents": agents})
     elif agents:
-        places = short_names(client, agents)
+        workspace_names = short_names(client, agents)
         halts = client.call("agent.list_halts")["halts"]
-        for each in agents:
-            if each["state"] != "ended" and _is_halted(each, halts):
-                each["state"] = "halted"
-        output.print_table(COLUMNS, (_agent_row(each, places[each["workspace"]]) for each in agents), fold=2)
+        for agent in agents:
+            if agent["state"] != "ended" and _is_halted(agent, halts):
+                agent["state"] = "halted"
+        output.print_table(
+            COLUMNS, (_agent_row(agent, workspace_names[agent["workspace"]]) for agent in agents), fold=2
+        )
     else:
         output.print_note("no agent is running; open one in a repository, or connect yours first: claudebench init")
 
@@ -65,7 +67,7 @@ add_commands(
         name="message",
         command="session.send_message",
         request_type="claudebench.domains.sessions.tool_model:SendMessageRequest",
-        help="Write to an agent while it works. The text is also a comment on its task.",
+        help="Send a message to a working agent. It is also added as a comment on the agent's task.",
         example='claudebench agent message claude-1 "Leave auth.py to me"',
         arguments=("to", "text"),
         hidden=("instanceId", "by"),
@@ -79,8 +81,13 @@ add_commands(
 
 
 def _is_halted(agent: dict[str, Any], halts: list[dict[str, Any]]) -> bool:
-    members = {None, agent.get("person")}
-    return any(each["workspace"] in {"", agent["workspace"]} and each.get("member") in members for each in halts)
+    """Return whether any halt covers an agent. A halt without a workspace or a member covers all of them."""
+    for active_halt in halts:
+        covers_workspace = active_halt["workspace"] in {"", agent["workspace"]}
+        covers_member = active_halt.get("member") in {None, agent.get("person")}
+        if covers_workspace and covers_member:
+            return True
+    return False
 
 
 def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
@@ -101,7 +108,7 @@ def _agent_row(agent: dict[str, Any], workspace: str) -> tuple[str, ...]:
 
 
 @click.command(epilog=example('claudebench halt "wrong branch, wait for me"'))
-@click.argument("reason", nargs=-1, help="What the agents read.")
+@click.argument("reason", nargs=-1, help="The reason to show to the agents.")
 @_workspace_option
 @with_global_client
 @json_option
@@ -115,23 +122,34 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     if json:
         output.print_json(answer)
         return
-    who = read_identity(client)
+    identity = read_identity(client)
     sessions = client.call("session.list", allWorkspaces=True)["sessions"]
-    sessions = [each for each in sessions if not who.is_guest or each.get("person") == who.member]
-    halted = {each["workspace"] for each in answer["halts"]}
-    agents = [each for each in sessions if each["state"] != "ended" and each["agent"] != person_name()]
-    concerned = [each for each in agents if _is_halted(each, answer["halts"])]
-    places = short_names(client, concerned)
-    named = [(f"{each['instanceId']} ({places[each['workspace']]})", each["guarded"]) for each in concerned]
-    guarded = ", ".join(name for name, is_guarded in named if is_guarded)
-    output.print_text(f"halted: {guarded or 'no agent with hooks is running, and new ones are halted too'}")
-    for name, is_guarded in named:
-        if not is_guarded:
-            output.print_note(f"{name} sends no hooks, so stop it yourself; see: claudebench doctor")
-    for other in {each["workspace"] for each in agents if without_hash(each["workspace"]) == workspace} - halted:
+    if identity.is_guest:
+        sessions = [session for session in sessions if session.get("person") == identity.member]
+    agents = [session for session in sessions if session["state"] != "ended" and session["agent"] != person_name()]
+    _print_halted(client, [agent for agent in agents if _is_halted(agent, answer["halts"])])
+
+    # Several workspaces can have the same short name, and the user may have meant another one.
+    namesakes = {agent["workspace"] for agent in agents if without_hash(agent["workspace"]) == workspace}
+    halted_workspaces = {active_halt["workspace"] for active_halt in answer["halts"]}
+    for other in namesakes - halted_workspaces:
         output.print_note(f"{other} is another workspace; to halt its agents: claudebench halt --workspace {other}")
     _print_unconfirmed(answer)
     output.print_note(f"to let them work again: {resume_command(workspace)}")
+
+
+def _print_halted(client: TerminalClient, agents: list[dict[str, Any]]) -> None:
+    """List the agents that a halt covers, and warn about those that it cannot stop because they have no hooks."""
+    workspace_names = short_names(client, agents)
+
+    def label(agent: dict[str, Any]) -> str:
+        return f"{agent['instanceId']} ({workspace_names[agent['workspace']]})"
+
+    guarded = ", ".join(label(agent) for agent in agents if agent["guarded"])
+    output.print_text(f"halted: {guarded or 'no agent with hooks is running, and new ones are halted too'}")
+    for agent in agents:
+        if not agent["guarded"]:
+            output.print_note(f"{label(agent)} sends no hooks, so stop it yourself; see: claudebench doctor")
 
 
 @click.command(epilog=example("claudebench resume"))
@@ -140,34 +158,52 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
 @with_global_client
 @json_option
 def resume(client: TerminalClient, workspace: str, member: str, json: bool) -> None:
-    """Let the agents work again after `claudebench halt`, and end the pauses of workers."""
-    halts = client.call("agent.list_halts")["halts"]
+    """Let the agents work again after `claudebench halt`, and resume paused workers."""
+    halts_before = client.call("agent.list_halts")["halts"]
     answer = client.call("agent.resume", workspace=workspace, member=member)
     member = member or read_identity(client).member
-    pauses = [each for each in read_pauses(client) if each["instanceId"].rpartition("/")[0] == member]
-    pauses = [each for each in pauses if workspace in {"", each["workspace"], without_hash(each["workspace"])}]
-    for each in pauses:
-        client.select_workspace(each["workspace"])
-        client.call("instance.set_pause", instanceId=each["instanceId"])
-        output.print_note(f"{each['instanceId']} tries again; its pause was: {each['reason']}")
+    resumed_workers = _resume_workers(client, workspace, member)
     if json:
         output.print_json(answer)
         return
-    left = {(each["workspace"], each.get("member")) for each in answer["halts"]}
-    ended = [each for each in halts if (each["workspace"], each.get("member")) not in left]
-    if left & {("", None), ("", member)}:
+    remaining_scopes = set(map(_halt_scope, answer["halts"]))
+    ended = [old_halt for old_halt in halts_before if _halt_scope(old_halt) not in remaining_scopes]
+    is_halted_everywhere = ("", None) in remaining_scopes or ("", member) in remaining_scopes
+    if is_halted_everywhere:
         output.print_text("the agents are still halted")
-    elif ended or not pauses:
-        output.print_text("the agents can work again; ask each one to continue" if ended else "no agent was halted")
-    for each in ended if len(ended) > 1 else ():  # another person may have begun it
-        output.print_note(f"this ended the halt of {halted_agents(each['workspace'])}: {each['reason']}")
-    for each in answer["halts"]:
-        output.print_note(describe_halt(each))
+    elif ended:
+        output.print_text("the agents can work again; ask each one to continue")
+    elif not resumed_workers:
+        output.print_text("no agent was halted")
+    if len(ended) > 1:  # another user may have started one of them
+        for old_halt in ended:
+            output.print_note(f"this ended the halt of {halted_agents(old_halt['workspace'])}: {old_halt['reason']}")
+    for active_halt in answer["halts"]:
+        output.print_note(describe_halt(active_halt))
     _print_unconfirmed(answer)
     if paused := client.call("system.health").get("paused"):
         output.print_note(
             f"webhooks, subscribers and schedules are paused ({paused}); see: claudebench event delivery resume"
         )
+
+
+def _halt_scope(halt: dict[str, Any]) -> tuple[str, str | None]:
+    """Return the workspace ('' for all) and the member (None for all) that a halt covers."""
+    return halt["workspace"], halt.get("member")
+
+
+def _resume_workers(client: TerminalClient, workspace: str, member: str) -> int:
+    """Resume a member's paused workers in one workspace, or in all if it is ''. Return how many there were."""
+    resumed = 0
+    for pause in read_pauses(client):
+        owner, _, _ = pause["instanceId"].rpartition("/")  # a member's instances are named MEMBER/NAME
+        is_in_workspace = workspace in {"", pause["workspace"], without_hash(pause["workspace"])}
+        if owner == member and is_in_workspace:
+            client.select_workspace(pause["workspace"])
+            client.call("instance.set_pause", instanceId=pause["instanceId"])  # without a reason, this ends the pause
+            output.print_note(f"{pause['instanceId']} tries again; its pause was: {pause['reason']}")
+            resumed += 1
+    return resumed
 
 
 def _print_unconfirmed(answer: dict[str, Any]) -> None:

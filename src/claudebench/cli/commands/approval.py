@@ -1,4 +1,4 @@
-"""`claudebench approval`: the tool calls that wait for the approval of a person."""
+"""`claudebench approval`: the tool calls that wait for the user's approval."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 app = create_group("approval", "claudebench approval watch")
-app.add_command(lazy("watch", "screen.approval_watch", "Answer each question of an agent when it comes, with one key."))
+app.add_command(lazy("watch", "screen.approval_watch", "Answer each agent's question as it arrives, with one key."))
 
 
 @app.command("list", epilog=example("claudebench approval list"))
@@ -35,21 +35,21 @@ def list_(url: str, token_file: Path | None, json: bool) -> None:
     if json:
         output.print_json({"questions": prompt.questions})
         return
-    for index, each in enumerate(prompt.questions):
-        output.print_text(f"{each['id']}: " + "\n".join(prompt.describe_question(index)) + "\n")
+    for index, question in enumerate(prompt.questions):
+        output.print_text(f"{question['id']}: " + "\n".join(prompt.describe_question(index)) + "\n")
     if prompt.questions:
         output.print_note("answer with: claudebench approval allow ID, or: claudebench approval watch")
     else:
         output.print_note("no agent waits for your approval")
 
 
-def find_workspace(items: list[dict[str, Any]], id_: str) -> str:
-    """Return the workspace of the item with an id, '' if there is none.
+def find_workspace(records: list[dict[str, Any]], id_: str) -> str:
+    """Return the workspace of the record, such as a question, that has this id, or '' if there is none.
 
     Raises:
-        SettingsError: several workspaces have one, which only data of an earlier version can have.
+        SettingsError: the id exists in several workspaces. This happens only with data from an earlier version.
     """
-    names = [each["workspace"] for each in items if each["id"] == id_]
+    names = [record["workspace"] for record in records if record["id"] == id_]
     if len(names) > 1:
         raise SettingsError(f"{id_} exists in {' and '.join(names)}; choose one with --workspace {names[0]}")
     return names[0] if names else ""
@@ -66,12 +66,15 @@ def _confirm() -> None:
 def _scope(session: bool, always: bool) -> str:
     if session and always:
         raise SettingsError("use either --session or --always")
-    return "always" if always else "session" if session else "once"
+    if always:
+        return "always"
+    return "session" if session else "once"
 
 
 def _answer(
     decision: str, question_id: str, reason: tuple[str, ...], session: bool, always: bool, json: bool, **server: Any
 ) -> None:
+    """Allow or deny a waiting call. On a terminal, confirm first if the answer will also cover later calls."""
     from claudebench.cli.client import connect
 
     client = connect(**server)
@@ -81,7 +84,7 @@ def _answer(
     questions = client.call("approval.list", allWorkspaces=not workspace)["questions"]
     if name := find_workspace(questions, question_id):
         client.select_workspace(name)
-    question = next((each for each in questions if each["id"] == question_id), None)
+    question = next((candidate for candidate in questions if candidate["id"] == question_id), None)
     if question and scope != "once" and sys.stdin.isatty():
         output.print_note(f"this {decision}s {question['covers'][scope]}")
         _confirm()
@@ -92,15 +95,17 @@ def _answer(
     output.print_text(f"{question_id} {answered['state']}" + (f": {question['call']}" if question else ""))
     if remembered := answered.get("remembered"):
         output.print_text(f"This covers {remembered['covers']}.")
-        output.print_text(f"To take it back: claudebench guard rules revoke {remembered['id']}")
+        output.print_text(f"To undo this: claudebench guard rules revoke {remembered['id']}")
 
 
 def _declare_answer(decision: str, help_text: str, example_line: str) -> None:
+    """Register the command `approval allow` or `approval deny`."""
+
     @app.command(decision, help=help_text, epilog=example(example_line))
     @click.argument("question_id", metavar="ID", help="Id of the question, such as q-7 or 7.")
-    @click.argument("reason", metavar="[TEXT...]", nargs=-1, help="A text for the agent.")
-    @click.option("--session", is_flag=True, help="Give such calls of this agent session the same answer.")
-    @click.option("--always", is_flag=True, help="Give such calls of every agent the same answer from now on.")
+    @click.argument("reason", metavar="[TEXT...]", nargs=-1, help="A message for the agent.")
+    @click.option("--session", is_flag=True, help="Apply the answer to matching calls in this agent session.")
+    @click.option("--always", is_flag=True, help="Apply the answer to matching calls of every agent from now on.")
     @url_option
     @click.option("--workspace", metavar="NAME", help="Workspace of the question, if several have one with this id.")
     @token_file_option

@@ -7,7 +7,7 @@ import stat
 import sys
 from contextlib import contextmanager
 from time import sleep
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 import click
 from click.exceptions import Exit
@@ -32,6 +32,33 @@ PAGE_SIZE = 1000
 VERIFY_ROWS_MAX = 20_000
 EXIT_TAMPERED = 1
 COLUMNS = ("row", "time", "action", "subject", "actor", "role", "outcome", "detail")
+
+
+class ChainSummary(TypedDict):
+    """The verified part of one workspace's hash chain, as `--json` prints it."""
+
+    workspace: str
+    rows: int
+    last: int  # sequence number of the last row
+    head: NotRequired[dict[str, Any]]  # absent if the end of the chain is unknown
+
+
+class VerifiedChain(NamedTuple):
+    """One workspace's hash chain and the problems found in it."""
+
+    summary: ChainSummary
+    findings: list[dict[str, Any]]
+
+
+class AuditVerdict(NamedTuple):
+    """The result of `audit verify` for all the workspaces that it checked."""
+
+    intact: bool
+    rows: int
+    findings: list[dict[str, Any]]
+    chains: list[ChainSummary]
+
+
 app = create_group("audit", "claudebench data audit verify")
 
 add_commands(
@@ -62,15 +89,25 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
         chains = [_verify_file(file.expanduser(), key.expanduser())]
     else:
         chains = [_verify_server(client) for client in each_workspace(server)]
-    findings = [{"workspace": chain["workspace"], **each} for chain in chains for each in chain.pop("findings")]
-    intact = all(each["kind"] == "unchecked" for each in findings)
-    result = {"intact": intact, "rows": sum(each["rows"] for each in chains), "findings": findings, "chains": chains}
-    output.print_json(result) if json else _print_result(result)
-    if not intact:
+    findings = []
+    for chain in chains:
+        findings += [{"workspace": chain.summary["workspace"], **finding} for finding in chain.findings]
+    verdict = AuditVerdict(
+        intact=all(finding["kind"] == "unchecked" for finding in findings),
+        rows=sum(chain.summary["rows"] for chain in chains),
+        findings=findings,
+        chains=[chain.summary for chain in chains],
+    )
+    if json:
+        output.print_json(verdict._asdict())
+    else:
+        _print_verdict(verdict)
+    if not verdict.intact:
         raise Exit(EXIT_TAMPERED)
 
 
-def _verify_server(client: TerminalClient) -> dict[str, Any]:
+def _verify_server(client: TerminalClient) -> VerifiedChain:
+    """Have the server verify the chain of the client's workspace, page by page."""
     position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
     rows = 0
     findings = []
@@ -81,12 +118,15 @@ def _verify_server(client: TerminalClient) -> dict[str, Any]:
             findings += page["findings"]
             report(rows, page["last"])
             if "next" not in page:
-                end = {name: page[name] for name in ("last", "head") if name in page}
-                return {"workspace": client.workspace, "rows": rows, "findings": findings, **end}
+                break
             position = page["next"]
+    summary = ChainSummary(workspace=client.workspace, rows=rows, last=page["last"])
+    if "head" in page:
+        summary["head"] = page["head"]
+    return VerifiedChain(summary, findings)
 
 
-def _verify_file(file: Path, key: Path) -> dict[str, Any]:
+def _verify_file(file: Path, key: Path) -> VerifiedChain:
     import msgspec
 
     from claudebench.domains.audit.export import verify_file
@@ -95,22 +135,29 @@ def _verify_file(file: Path, key: Path) -> dict[str, Any]:
     with output.progress("rows") as report:
         chain = verify_file(file, read_keys(key), report)
     findings = msgspec.to_builtins(chain.findings())
-    head = {"head": msgspec.to_builtins(chain.head)} if chain.head else {}
-    return {"workspace": chain.workspace, "rows": chain.rows, "last": chain.last, "findings": findings, **head}
+    summary = ChainSummary(workspace=chain.workspace, rows=chain.rows, last=chain.last)
+    if chain.head:
+        summary["head"] = msgspec.to_builtins(chain.head)
+    return VerifiedChain(summary, findings)
 
 
-def _print_result(result: dict[str, Any]) -> None:
-    unchecked = sum(each["to"] - each["seq"] + 1 for each in result["findings"] if each["kind"] == "unchecked")
-    summary = f"yes, except {unchecked} rows that cannot be verified" if unchecked else "yes"
-    chains = result["chains"]
-    output.print_fields(
-        {"intact": summary if result["intact"] else "NO", "workspaces": len(chains), "rows": result["rows"]}
-    )
-    if any(chain["rows"] and "head" not in chain for chain in chains):
+def _print_verdict(verdict: AuditVerdict) -> None:
+    unchecked = [finding for finding in verdict.findings if finding["kind"] == "unchecked"]
+    unchecked_rows = sum(finding["to"] - finding["seq"] + 1 for finding in unchecked)
+    if not verdict.intact:
+        intact = "NO"
+    elif unchecked_rows:
+        intact = f"yes, except {unchecked_rows} rows that cannot be verified"
+    else:
+        intact = "yes"
+    output.print_fields({"intact": intact, "workspaces": len(verdict.chains), "rows": verdict.rows})
+    if any(chain["rows"] and "head" not in chain for chain in verdict.chains):
         output.print_note("the end of the chain is not known: rows removed at the end would not be detected")
-    if result["findings"]:
-        names = ("workspace", "kind", "seq", "to", "message")
-        rows = (tuple(each[name] for name in names) for each in result["findings"])
+    if verdict.findings:
+        rows = (
+            (finding["workspace"], finding["kind"], finding["seq"], finding["to"], finding["message"])
+            for finding in verdict.findings
+        )
         output.print_table(("workspace", "finding", "from row", "to row", "message"), rows)
 
 
@@ -139,9 +186,11 @@ def tail(client: TerminalClient, count: int, follow: bool, json: bool) -> None:
 
 
 def _wait_for_rows(client: TerminalClient, after: int) -> dict[str, Any]:
-    while not (page := client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE))["rows"]:
+    while True:
+        page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
+        if page["rows"]:
+            return dict(page)
         sleep(POLL_EVERY_S)
-    return dict(page)
 
 
 def _row_cells(row: dict[str, Any]) -> tuple[Any, ...]:
@@ -176,6 +225,7 @@ def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv
     with _open_output(out) as file, output.progress("rows") as report:
         exporter = AuditExporter(file, form, newest["workspace"], state)
         after = 0
+        # Stop at the head that was read above, so that the file matches it even if rows are added meanwhile.
         last = head["seq"] if head else None
         while last is None or after < last:
             page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
@@ -189,6 +239,7 @@ def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv
 
 @contextmanager
 def _open_output(out: Path | None) -> Iterator[TextIO]:
+    """Open the export file so that only its owner can read it. Without a path, yield standard output."""
     if out is None:
         yield sys.stdout
         return

@@ -54,8 +54,8 @@ def backup(file: Path, force: bool, json: bool, **locations: str | None) -> None
     with output.progress("backup") as report:
         manifest, warnings = _run_atomic(create_backup(load(**locations), file, report, overwrite=force))
     result = {"file": str(file), "bytes": file.stat().st_size, **msgspec.to_builtins(manifest), "warnings": warnings}
-    for each in warnings:
-        output.print_note(f"warning: {each}")
+    for warning in warnings:
+        output.print_note(f"warning: {warning}")
     if json:
         output.print_json(result)
         return
@@ -64,7 +64,7 @@ def backup(file: Path, force: bool, json: bool, **locations: str | None) -> None
 
 
 def _run_atomic(operation: Coroutine[Any, Any, T]) -> T:
-    """Run an operation that has no partial effect, and mark its errors as such."""
+    """Run an all-or-nothing operation. If it fails, set the error's outcome to `not_done`."""
     try:
         return asyncio.run(operation)
     except ClaudeBenchError as error:
@@ -73,10 +73,15 @@ def _run_atomic(operation: Coroutine[Any, Any, T]) -> T:
 
 
 def _describe_secrets(names: list[str]) -> str:
-    secrets = [
-        text for name, text in ((TOKEN_FILE, "the operator token"), (AUDIT_KEY, "the audit key")) if name in names
-    ]
-    return " and ".join(filter(None, (", ".join(secrets), "the text of your tasks")))
+    """Describe the confidential content of a backup, given the names of its parts."""
+    secrets = []
+    if TOKEN_FILE in names:
+        secrets.append("the operator token")
+    if AUDIT_KEY in names:
+        secrets.append("the audit key")
+    if not secrets:
+        return "the text of your tasks"
+    return f"{', '.join(secrets)} and the text of your tasks"
 
 
 @click.command("restore", epilog=example("claudebench data restore ~/claudebench-2026-03-01.backup --data-dir ./data"))
@@ -114,6 +119,9 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
 
 def _start_options(data_dir: str, settings: Settings) -> str:
     """Return the options for a server on the restored data, without passwords."""
-    urls = {"--redis-url": settings.redis_url, "--database-url": settings.database_url}
-    options = {"--data-dir": data_dir} | {name: mask_url(url) for name, url in urls.items() if url}
-    return shlex.join(text for option in options.items() for text in option)
+    words = ["--data-dir", data_dir]
+    if settings.redis_url:
+        words += ["--redis-url", mask_url(settings.redis_url)]
+    if settings.database_url:
+        words += ["--database-url", mask_url(settings.database_url)]
+    return shlex.join(words)

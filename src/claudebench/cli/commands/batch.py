@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
 MODEL = "claudebench.domains.coordination.batches"
 ITEMS_MAX = 10_000
-CALL_BYTES_MAX, CALL_VALUES_MAX = 500_000, 9_000  # of one call, below the limits of a request
+# The most bytes and JSON values that one call carries. Both stay below the server's request limits.
+CALL_BYTES_MAX = 500_000
+CALL_VALUES_MAX = 9_000
 POLL_EVERY_S = 0.2
 STDIN = Path("-")
 ENDED = ("completed", "cancelled")
@@ -43,7 +45,8 @@ class BatchLine(NamedTuple):
 def print_batch(batch: dict[str, Any]) -> None:
     output.print_text(describe(batch))
     if batch["failed"]:
-        output.print_table(("item", "error"), ((each["index"] + 1, describe_failure(each)) for each in batch["failed"]))
+        rows = ((failure["index"] + 1, describe_failure(failure)) for failure in batch["failed"])
+        output.print_table(("item", "error"), rows)
 
 
 def describe(batch: dict[str, Any]) -> str:
@@ -54,19 +57,20 @@ def describe(batch: dict[str, Any]) -> str:
 
 def describe_failure(failure: dict[str, Any]) -> str:
     """Return the error of an item, and whether it may have had an effect."""
-    return f"{failure['message']}{'' if failure['outcome'] == 'not_done' else ' (the item may have had an effect)'}"
+    caveat = "" if failure["outcome"] == "not_done" else " (the item may have had an effect)"
+    return f"{failure['message']}{caveat}"
 
 
 def print_batches(answer: dict[str, Any]) -> None:
     rows = (
         (
-            each["batchId"],
-            each["state"],
-            f"{each['itemsProcessed']}/{each['items']}",
-            each["itemsFailed"],
-            each["createdAt"],
+            batch["batchId"],
+            batch["state"],
+            f"{batch['itemsProcessed']}/{batch['items']}",
+            batch["itemsFailed"],
+            batch["createdAt"],
         )
-        for each in answer["batches"]
+        for batch in answer["batches"]
     )
     output.print_table(("batch", "state", "items", "failed", "created"), rows)
 
@@ -101,7 +105,7 @@ def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: 
     else:
         output.print_text(describe(batch))
         if batch["failed"]:
-            rows = ((lines[each["index"]].number, describe_failure(each)) for each in batch["failed"])
+            rows = ((lines[failure["index"]].number, describe_failure(failure)) for failure in batch["failed"])
             output.print_table(("line", "error"), rows)
             output.print_note("to run these lines again, correct them in a new file without the others")
     if batch["itemsFailed"] or batch["state"] != "completed":
@@ -136,7 +140,7 @@ def read_lines(file: Path) -> list[BatchLine]:
 
 def _make_id(method: str, file: Path, lines: list[BatchLine]) -> str:
     """Return an id that depends on the content, so that a repeated command continues the same batch."""
-    digest = sha256(b"\n".join((method.encode(), *(each.text for each in lines)))).hexdigest()
+    digest = sha256(b"\n".join((method.encode(), *(line.text for line in lines)))).hexdigest()
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", file.stem).strip("._-")[:60]
     return f"{name or 'batch'}-{digest[:12]}"
 
@@ -149,17 +153,18 @@ def _has_ended(client: TerminalClient, batch_id: str) -> bool:
 
 
 def _send(client: TerminalClient, method: str, batch_id: str, lines: list[BatchLine]) -> dict[str, Any]:
-    """Send the lines. The batch begins with the last one."""
+    """Upload the lines in as many calls as needed, and return the batch. It starts when the last line arrives."""
     first = 0
     for items in _split(lines):
-        call: dict[str, Any] = {
-            "batchId": batch_id,
-            "method": method,
-            "items": items,
-            "first": first,
-            "total": len(lines),
-        }
-        batch = client.call("system.batch.process", timeoutMs=0, **call)
+        batch = client.call(
+            "system.batch.process",
+            timeoutMs=0,
+            batchId=batch_id,
+            method=method,
+            items=items,
+            first=first,
+            total=len(lines),
+        )
         first += len(items)
     return dict(batch)
 
@@ -181,17 +186,19 @@ def _wait(client: TerminalClient, batch: dict[str, Any]) -> dict[str, Any]:
 def _split(lines: list[BatchLine]) -> Iterator[list[dict[str, Any]]]:
     """Yield the items in parts that fit into one request."""
     part: list[dict[str, Any]] = []
-    size = values = 0
+    size = 0
+    values = 0
     for line in lines:
-        line_values = line.text.count(b",") + 1
-        if part and (size + len(line.text) > CALL_BYTES_MAX or values + line_values > CALL_VALUES_MAX):
+        line_values = line.text.count(b",") + 1  # an estimate of the number of JSON values
+        would_overflow = size + len(line.text) > CALL_BYTES_MAX or values + line_values > CALL_VALUES_MAX
+        if part and would_overflow:
             yield part
             part = []
             size = 0
             values = 0
         part.append(line.item)
-        size = size + len(line.text)
-        values = values + line_values
+        size += len(line.text)
+        values += line_values
     yield part
 
 

@@ -58,7 +58,7 @@ def patterns(quick: bool, save: Path | None, json: bool) -> None:
 
     It runs the typical calls of each pattern. Then it runs one workload, for which events, scheduler and resilience all
     use the same pattern, on one server and on three. Takes about five minutes.
-    The page Patterns of the dashboard then shows the results.
+    The dashboard's Patterns page then shows the results.
     """
     from claudebench import settings
     from claudebench.bench.patterns.run import run as run_patterns

@@ -1,4 +1,4 @@
-"""`claudebench command` lists and calls any command of the server, and creates an app with more."""
+"""`claudebench command`: list and call the server's commands, or create an app that adds new ones."""
 
 from __future__ import annotations
 
@@ -43,7 +43,12 @@ def list_(client: TerminalClient, json: bool) -> None:
 
 def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
     labels = method["x-claudebench"]
-    changes = "operator" if labels["right"] not in {"read", "work"} else "yes" if labels["changes"] else ""
+    if labels["right"] not in {"read", "work"}:
+        changes = "operator"
+    elif labels["changes"]:
+        changes = "yes"
+    else:
+        changes = ""
     return method["name"], labels["pattern"], labels["consistency"], changes, method["summary"]
 
 
@@ -65,18 +70,22 @@ def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency
     if name not in methods:
         raise UnknownCommand(f"there is no command {name!r}", nearest=nearest(name, methods))
     texts = [sys.stdin.read()] if params == (STDIN_ARGUMENT,) else params
-    text_params = {each["name"] for each in methods[name]["params"] if _is_text(each["schema"])}
-    values = parse_object(texts, nested=True, is_text=text_params.__contains__)
+    text_params = {param["name"] for param in methods[name]["params"] if _is_text(param["schema"])}
+    values = parse_object(texts, nested=True, is_text=lambda key: key in text_params)
     result = _call_command(client, methods[name], values, idempotency_key)
-    output.print_json(result) if json else output.print_text(jsonlib.dumps(result, indent=2, ensure_ascii=False))
+    if json:
+        output.print_json(result)
+    else:
+        output.print_text(jsonlib.dumps(result, indent=2, ensure_ascii=False))
 
 
 def _call_command(client: TerminalClient, method: dict[str, Any], params: dict[str, Any], key: str | None) -> Any:
+    metadata = {} if key is None else {"idempotencyKey": key}
     try:
-        return client.call(method["name"], {} if key is None else {"idempotencyKey": key}, **params)
+        return client.call(method["name"], metadata, **params)
     except ClaudeBenchError as error:
         if not method["x-claudebench"]["changes"]:
-            error.outcome = "not_done"
+            error.outcome = "not_done"  # a query has no effect, so its outcome is never unknown
         raise
 
 
@@ -86,7 +95,7 @@ def _fetch_methods(client: TerminalClient) -> dict[str, dict[str, Any]]:
 
 def _is_text(schema: dict[str, Any]) -> bool:
     """Return whether a parameter accepts only text (and null)."""
-    kinds = {each.get("type") for each in schema.get("anyOf", (schema,))} - {"null"}
+    kinds = {variant.get("type") for variant in schema.get("anyOf", (schema,))} - {"null"}
     return kinds == {"string"}
 
 
@@ -105,8 +114,10 @@ def new(name: str, directory: Path, json: bool) -> None:
     app_dir = directory / name
     if json:
         app = str(app_dir / name / "handlers.py")
-        output.print_json({"directory": str(app_dir), "app": app, "files": [str(each) for each in files]})
+        output.print_json({"directory": str(app_dir), "app": app, "files": [str(file) for file in files]})
         return
-    output.print_text("\n".join((*([f"created the directory {directory}"] if is_new else []), *map(str, files))))
+    if is_new:
+        output.print_text(f"created the directory {directory}")
+    output.print_text("\n".join(map(str, files)))
     needs = "" if find_spec("pytest") else "  # first: pip install pytest"
     output.print_text(f"\ncd {app_dir}\npython -m pytest{needs}\nclaudebench up --app {name}/handlers.py")

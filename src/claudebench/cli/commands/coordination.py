@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import json
+from collections import Counter
 from typing import Any
 
 from claudebench.cli import output
@@ -12,47 +13,47 @@ from claudebench.cli.parsing.request_options import Pagination, RequestCommand, 
 from claudebench.retry import format_wait
 
 VOTES = "claudebench.domains.coordination.votes"
-ENDS = {
+UNDECIDED_MESSAGES = {
     "tied": "No value can get a majority any more.",
     "expired": "The deadline passed without a decision.",
 }
 
 STATE = "claudebench.domains.coordination.state"
-COPY_FIELDS = ("clock", "writtenMs")
+COPY_FIELDS = ("clock", "writtenMs")  # only for programs that copy a value between sites
 
 
 def print_vote(answer: dict[str, Any]) -> None:
     if not answer["voted"]:
         output.print_note("The vote came too late and does not count.")
-    output.print_text(_describe(answer))
+    output.print_text(_describe_vote(answer))
 
 
 def print_tally(answer: dict[str, Any]) -> None:
-    output.print_text(_describe(answer))
+    output.print_text(_describe_vote(answer))
     if "expiresInMs" in answer:
         output.print_text(f"It expires in {format_wait(answer['expiresInMs'] / 1000)}.")
-    output.print_table(("value", "votes"), sorted(answer["votes"].items(), key=lambda each: -each[1]))
+    output.print_table(("value", "votes"), Counter(answer["votes"]).most_common())
     if answer["missing"]:
         output.print_fields({"no vote yet": answer["missing"]})
 
 
 def print_votes(answer: dict[str, Any]) -> None:
     rows = (
-        (each["decision"], f"{each['voteCount']} of {each['voters']}", format_wait(each["expiresInMs"] / 1000))
-        for each in answer["votes"]
+        (vote["decision"], f"{vote['voteCount']} of {vote['voters']}", format_wait(vote["expiresInMs"] / 1000))
+        for vote in answer["votes"]
     )
     output.print_table(("question", "votes", "expires in"), rows)
     if answer["total"] > len(answer["votes"]):
         output.print_note(f"{answer['total']} questions are open; these are {len(answer['votes'])} of them")
 
 
-def _describe(answer: dict[str, Any]) -> str:
+def _describe_vote(answer: dict[str, Any]) -> str:
     votes = f"{answer['voteCount']} of {answer['voters']} have voted"
     if answer["state"] == "decided":
         return f"The decision is {answer['finalDecision']}. {votes}."
     if answer["state"] == "open":
         return f"No decision yet: {votes}, and {answer['voters'] // 2 + 1} equal votes decide."
-    end = ENDS.get(answer["state"], f"The vote is {answer['state']}.")
+    end = UNDECIDED_MESSAGES.get(answer["state"], f"The vote is {answer['state']}.")
     return f"{end} {votes}."
 
 
@@ -98,9 +99,9 @@ def print_value(answer: dict[str, Any]) -> None:
         output.print_note("The key has no value.")
     if siblings := answer.pop("siblings", None):
         output.print_note(
-            f"{len(siblings)} sites wrote this key apart. To keep one value: claudebench coordinate state merge"
+            f"{len(siblings)} sites wrote this key concurrently. To keep one value: claudebench coordinate state merge"
         )
-        output.print_table(("site", "data"), ((each["site"], json.dumps(each["data"])) for each in siblings))
+        output.print_table(("site", "data"), ((sibling["site"], json.dumps(sibling["data"])) for sibling in siblings))
     output.print_fields(answer)
 
 
@@ -132,7 +133,7 @@ add_commands(
         name="merge",
         command="state.sync",
         request_type=f"{STATE}:StateSync",
-        help="Make one value of those that several sites wrote apart. Exits with 1 if there is none.",
+        help="Merge the values that several sites wrote concurrently. Exits with 1 if the key has no value.",
         example="claudebench coordinate state merge colours union",
         arguments=("key", "merge"),
         hidden=(*COPY_FIELDS, "data", "expectedVersion", "site"),
@@ -148,14 +149,14 @@ add_commands(
         changes=False,
         pagination=Pagination(items_field="keys", cursor_param="after", next_cursor_field="nextAfter"),
         show=lambda answer: output.print_table(
-            ("key", "version"), ((each["key"], each["version"]) for each in answer["keys"])
+            ("key", "version"), ((entry["key"], entry["version"]) for entry in answer["keys"])
         ),
     ),
     RequestCommand(
         name="delete",
         command="state.delete",
         request_type=f"{STATE}:StateDelete",
-        help="Delete a value of which you know the version.",
+        help="Delete a value, if it still has the expected version.",
         example="claudebench coordinate state delete limits/builds --expected-version 1",
         arguments=("key",),
     ),

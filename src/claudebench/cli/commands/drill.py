@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 SEED_MAX = 1_000_000
 
-COMPARISON = ("failure", "claimed in 2025", "measured", "")
-FAULTS = ("what fails", "lost", "noticed after", "tasks with others after", "completed after")
+COMPARISON_COLUMNS = ("failure", "claimed in 2025", "measured", "")
+FAULT_COLUMNS = ("what fails", "lost", "noticed after", "tasks with others after", "completed after")
 
 
 @click.command(epilog=example("claudebench fleet drill --workers 40 --tasks 5000"))
@@ -67,21 +67,11 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     """Break parts of a test fleet, and check that no work is lost.
 
     Starts its own servers, store and workers, and kills, pauses and cuts them off while they do tasks. Takes about a
-    minute. Exits with 1 if the event log shows a broken promise.
+    minute. Exits with 1 if the event log shows that a guarantee was violated.
     """
     clean_up_when_terminated()
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
-    plan = load_plan(plan_file) if plan_file else LANDING_PLAN if fleet["landing"] else Plan()
-    if fleet.get("scheduler") not in {None, *Pattern}:
-        raise SettingsError(f"--scheduler {fleet['scheduler']} is no strategy; use {', '.join(Pattern)}")
-    plan = msgspec.structs.replace(plan, **{name: value for name, value in fleet.items() if value is not None})
-    if not plan.faults:
-        plan = msgspec.structs.replace(plan, faults=random_faults(plan, seed))
-    for fault in plan.faults:
-        if option := plan.missing_option(fault):
-            raise SettingsError(f"{plan_file} has the fault `{fault.kind}` for the {fault.target}; it needs {option}")
-    if plan.consensus == "etcd" and not find_program("etcd"):
-        raise SettingsError(NO_ETCD)
+    plan = _build_plan(plan_file, seed, fleet)
     report.touch()  # fails now if it cannot be written
     servers = count_noun(plan.servers, "server")
     output.print_note(f"Starting {plan.engines}, {servers} and {plan.workers} workers. Your own data is not used.")
@@ -89,13 +79,40 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
         output.print_note("All replicas confirm each change (--confirm-replicas 1), so no failover may lose one.")
     with output.progress("tasks completed") as show:
         progress = DrillProgress(output.print_note, lambda completed: show(completed, plan.tasks))
-        result = asyncio.run((LandingDrill if plan.landing else Drill)(plan, seed, progress).run())
+        drill_class = LandingDrill if plan.landing else Drill
+        result = asyncio.run(drill_class(plan, seed, progress).run())
     report.write_text(render(result), encoding="utf-8")
-    output.print_json(_summarize(result, report)) if json else _print_summary(result, report)
+    if json:
+        output.print_json(_summarize(result, report))
+    else:
+        _print_summary(result, report)
     return 1 if result.failures else 0
 
 
+def _build_plan(plan_file: Path | None, seed: int, fleet: dict[str, int | str | None]) -> Plan:
+    """Load the plan, override it with the options in `fleet`, and check that it can run on this machine."""
+    if plan_file:
+        plan = load_plan(plan_file)
+    elif fleet["landing"]:
+        plan = LANDING_PLAN
+    else:
+        plan = Plan()
+    if fleet.get("scheduler") not in {None, *Pattern}:
+        raise SettingsError(f"--scheduler {fleet['scheduler']} is no strategy; use {', '.join(Pattern)}")
+    overrides = {name: value for name, value in fleet.items() if value is not None}
+    plan = msgspec.structs.replace(plan, **overrides)
+    if not plan.faults:
+        plan = msgspec.structs.replace(plan, faults=random_faults(plan, seed))
+    for fault in plan.faults:
+        if option := plan.missing_option(fault):
+            raise SettingsError(f"{plan_file} has the fault `{fault.kind}` for the {fault.target}; it needs {option}")
+    if plan.consensus == "etcd" and not find_program("etcd"):
+        raise SettingsError(NO_ETCD)
+    return plan
+
+
 def _summarize(result: DrillResult, report: Path) -> dict[str, Any]:
+    """Return the document that `--json` prints."""
     p50_s, p99_s = p50_and_p99(result.takeovers_s) or (None, None)
     return {
         "ok": not result.failures,
@@ -121,9 +138,10 @@ def _print_summary(result: DrillResult, report: Path) -> None:
     for failure in result.failures:
         output.print_text(f"- {failure}")
     if percentiles := p50_and_p99(result.takeovers_s):
+        p50_s, p99_s = percentiles
         output.print_text(
-            f"{len(result.takeovers_s)} tasks lost their worker. Another one had them after {percentiles[0]} s "
-            f"(median), 99 % of them within {percentiles[1]} s."
+            f"{len(result.takeovers_s)} tasks lost their worker. Another one had them after {p50_s} s "
+            f"(median), 99 % of them within {p99_s} s."
         )
     if result.late_results:
         output.print_text(f"{result.late_results} results came from workers that had lost the task, and were refused.")
@@ -148,16 +166,19 @@ def recovery(save: Path | None, json: bool) -> int:
     with output.progress("tasks completed") as show:
         report = asyncio.run(measure_recovery(output.print_note, show))
     document = msgspec.to_builtins(report)
-    output.print_json(document) if json else _print_report(report)
+    if json:
+        output.print_json(document)
+    else:
+        _print_report(report)
     if save:
         save.write_bytes(msgspec.json.format(msgspec.json.encode(document)) + b"\n")
     return 1 if report.failures else 0
 
 
 def _print_report(report: RecoveryReport) -> None:
-    output.print_table(COMPARISON, report.compare(), fold=2)
+    output.print_table(COMPARISON_COLUMNS, report.compare(), fold=2)
     output.print_text("")
-    output.print_table(FAULTS, map(format_fault, report.rows), fold=3)
+    output.print_table(FAULT_COLUMNS, map(format_fault, report.rows), fold=3)
     output.print_text("")
     for failure in report.failures:
         output.print_text(f"FAILED: {failure}")

@@ -54,29 +54,29 @@ def print_dead_letters(answer: dict[str, Any]) -> None:
         output.print_note(f"there may be more; continue with --all or --after {answer['nextAfter']!r}")
 
 
-def _dead_letter_row(each: dict[str, Any]) -> tuple[Any, ...]:
-    event = each["event"]
+def _dead_letter_row(dead_letter: dict[str, Any]) -> tuple[Any, ...]:
+    event = dead_letter["event"]
     return (
-        each["group"],
-        each["id"],
-        each["deadLetteredAt"],
+        dead_letter["group"],
+        dead_letter["id"],
+        dead_letter["deadLetteredAt"],
         event["type"],
         event["subject"],
-        each["attempts"],
-        each["error"],
+        dead_letter["attempts"],
+        dead_letter["error"],
     )
 
 
 def print_group_lag(answer: dict[str, Any]) -> None:
     output.print_table(
-        LAG_COLUMNS, (_lag_row(group, each) for group in answer["groups"] for each in group["partitions"])
+        LAG_COLUMNS, (_lag_row(group, partition) for group in answer["groups"] for partition in group["partitions"])
     )
     for group in answer["groups"]:
         if group["deadLetters"] or group["retrying"]:
             output.print_note(
                 f"{group['group']}: {group['deadLetters']} dead letters, {group['retrying']} events waiting for a retry"
             )
-        if any("gap" in each for each in group["partitions"]):
+        if any("gap" in partition for partition in group["partitions"]):
             output.print_note(
                 f"{group['group']}: events were lost before they were delivered; handle the loss, then run "
                 f"claudebench event group resolve-gaps {group['group']}"
@@ -86,19 +86,29 @@ def print_group_lag(answer: dict[str, Any]) -> None:
 
 
 def print_readers(answer: dict[str, Any]) -> None:
+    """Print whether all readers of the event log have reached a position, or which ones are behind."""
     position = answer["position"] or "0-0 (empty)"
     if answer["passed"]:
         output.print_text(f"everything that reads the event log has passed {position}")
         return
     output.print_text(f"behind {position}:")
     for reader in answer["behind"]:
-        output.print_text(f"  {READERS.get(reader['kind'], '{kind} {name}').format(**reader)}")
+        template = READERS.get(reader["kind"], "{kind} {name}")
+        output.print_text(f"  {template.format(**reader)}")
 
 
-def _lag_row(group: dict[str, Any], each: dict[str, Any]) -> tuple[Any, ...]:
-    behind = f"{'' if group['behindExact'] else 'at least '}{each['behind']}"
-    counts = (each["fence"], behind, each["behindMs"])
-    return group["group"], each["partition"], each["position"], each.get("holder"), *counts, each.get("gap")
+def _lag_row(group: dict[str, Any], partition: dict[str, Any]) -> tuple[Any, ...]:
+    behind = f"{'' if group['behindExact'] else 'at least '}{partition['behind']}"
+    return (
+        group["group"],
+        partition["partition"],
+        partition["position"],
+        partition.get("holder"),
+        partition["fence"],
+        behind,
+        partition["behindMs"],
+        partition.get("gap"),
+    )
 
 
 def event_row(event: dict[str, Any]) -> tuple[Any, ...]:
@@ -227,10 +237,13 @@ add_commands(
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], count: int | None, as_json: bool) -> None:
     """Print new events until interrupted."""
-    patterns = [part for each in types for part in each.split(",")]
+    patterns = [pattern for option_value in types for pattern in option_value.split(",")]
     try:
         for number, event in enumerate(follow_events(client, after, patterns), 1):
-            output.print_json(event) if as_json else output.print_rows([event_row(event)])
+            if as_json:
+                output.print_json(event)
+            else:
+                output.print_rows([event_row(event)])
             if number == count:
                 return
     except KeyboardInterrupt:
@@ -238,17 +251,24 @@ def tail(client: TerminalClient, after: str | None, types: tuple[str, ...], coun
 
 
 def follow_events(client: TerminalClient, after: str | None, types: list[str]) -> Iterator[dict[str, Any]]:
-    """Yield events without end. After a lost connection, they continue after the last position."""
+    """Yield events forever, and resume from the last position after a lost connection.
+
+    They start after the position `after`. With '' they start at the beginning of the log, and with None at its end.
+    """
     from claudebench.core.log.position import BEGINNING
 
-    position = BEGINNING if after == "" else after or ""
+    position = after or ""  # for the stream, '' means new events only
+    if after == "":
+        position = BEGINNING
     while True:
         try:
             for message in client.stream_events(types, position):
-                position = message.get("id", position)
-                client.is_following |= "id" in message  # any web server can reply with 200
+                if "id" in message:
+                    position = message["id"]
+                    # Any web server can reply with 200. A position shows that this one is worth reconnecting to.
+                    client.is_following = True
                 kind = message.get("event", "")
-                if kind == "lagged":
+                if kind == "lagged":  # this reader fell behind, so it must reconnect
                     break
                 if kind == "gap":
                     output.print_note(f"events are missing: {_gap_message(message['data'])}")

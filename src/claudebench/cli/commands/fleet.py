@@ -1,4 +1,4 @@
-"""`claudebench fleet` and `claudebench fleet instance`: the servers of a store, and all that is registered there."""
+"""`claudebench fleet` and `claudebench fleet instance`: the servers that share a store, and registered instances."""
 
 from __future__ import annotations
 
@@ -37,20 +37,21 @@ def show(client: TerminalClient, json: bool) -> None:
     """Show the servers, the leader, the instances and lost connections."""
     fleet = client.call("fleet.get")
     leader = client.call("fleet.get_leader").get("leader")
-    states = Counter(each["state"] for each in client.call("instance.list", limit=INSTANCES_MAX)["instances"])
+    instances = client.call("instance.list", limit=INSTANCES_MAX)["instances"]
+    states = Counter(instance["state"] for instance in instances)
     if json:
         output.print_json({**fleet, "leader": leader, "instanceStates": states})
         return
-    urls = {each["id"]: each["url"] for each in fleet["servers"]}
-    output.print_table(COLUMNS, (_server_row(each, urls) for each in fleet["servers"]))
+    urls = {server["id"]: server["url"] for server in fleet["servers"]}
+    output.print_table(COLUMNS, (_server_row(server, urls) for server in fleet["servers"]))
     output.print_fields(
         {
             "leader": urls.get(leader, leader) if leader else "none; no work needs one",
             "instances": ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none",
-            "partitions": [_describe_partition(each, urls) for each in fleet["partitions"]],
+            "partitions": [_describe_partition(partition, urls) for partition in fleet["partitions"]],
         }
     )
-    unknown = [each["url"] for each in fleet["servers"] if each["status"] == "unknown"]
+    unknown = [server["url"] for server in fleet["servers"] if server["status"] == "unknown"]
     if unknown and len(urls) > 1:
         output.print_note(
             f"no other server has reached {', '.join(unknown)} yet; if this stays so, start it with --advertise and "
@@ -59,16 +60,16 @@ def show(client: TerminalClient, json: bool) -> None:
 
 
 def _server_row(server: dict[str, Any], urls: Mapping[str, str]) -> tuple[Any, ...]:
-    unreachable_from = _join(server.get("unreachableFrom", ()), urls)
+    unreachable_from = _join_urls(server.get("unreachableFrom", ()), urls)
     return server["url"], server["id"], REACHED.get(server["status"]), unreachable_from
 
 
 def _describe_partition(partition: dict[str, Any], urls: Mapping[str, str]) -> str:
     """Return `since TIME: http://a, http://b | http://c`."""
-    return f"since {partition['since']}: {' | '.join(_join(side, urls) for side in partition['sides'])}"
+    return f"since {partition['since']}: {' | '.join(_join_urls(side, urls) for side in partition['sides'])}"
 
 
-def _join(names: Iterable[str], urls: Mapping[str, str]) -> str:
+def _join_urls(names: Iterable[str], urls: Mapping[str, str]) -> str:
     return ", ".join(urls.get(name, name) for name in names)
 
 
@@ -127,12 +128,14 @@ add_commands(
 @json_option
 def show_instance(client: TerminalClient, instance_id: str, json: bool) -> None:
     """Show an instance and the tasks that it holds."""
-    instances = {each["instanceId"]: each for each in client.call("instance.list", limit=PAGE_SIZE)["instances"]}
+    listed = client.call("instance.list", limit=PAGE_SIZE)["instances"]
+    instances = {instance["instanceId"]: instance for instance in listed}
     if instance_id not in instances:
         raise NotFound(
             f"there is no instance {instance_id!r}; list them with: claudebench fleet instance list",
             nearest=nearest(instance_id, instances),
         )
+    # Stop once all held tasks are found, instead of paging through every task that the instance has finished.
     held = list(islice(_held_tasks(client, instance_id), instances[instance_id]["held"]))
     if json:
         output.print_json({**instances[instance_id], "tasks": held})

@@ -15,22 +15,25 @@ MODEL = "claudebench.domains.leases.model"
 
 
 def print_leases(answer: dict[str, Any]) -> None:
-    is_all = get_current_context().params["allworkspaces"]
-    in_checkout = is_all or len({each["checkout"] for each in answer["leases"]}) > 1
+    all_workspaces = get_current_context().params["allworkspaces"]
+    show_full_path = all_workspaces or len({lease["checkout"] for lease in answer["leases"]}) > 1
     output.print_table(
-        ("file", "held by", "since", "task"), (_lease_row(each, in_checkout) for each in answer["leases"])
+        ("file", "held by", "since", "task"), (_lease_row(lease, show_full_path) for lease in answer["leases"])
     )
     if not answer["leases"]:
-        where = "" if is_all else " here; for all repositories: add --all-workspaces"
+        where = "" if all_workspaces else " here; for all repositories: add --all-workspaces"
         output.print_note(f"no agent is changing files{where}")
 
 
-def _lease_row(lease: dict[str, Any], in_checkout: bool) -> tuple[str, ...]:
+def _lease_row(lease: dict[str, Any], show_full_path: bool) -> tuple[str, ...]:
     from claudebench.core.telemetry.timestamps import format_duration
 
     task = lease.get("task")
     title = f"{task['id']} {task['text']}" if task else ""
-    path = str(Path(lease["checkout"].partition(":")[2], lease["path"])) if in_checkout else lease["path"]
+    path = lease["path"]
+    if show_full_path:
+        _machine, _, checkout_dir = lease["checkout"].partition(":")
+        path = str(Path(checkout_dir, path))
     return path, lease["instanceId"], format_duration(lease["sinceMs"]), title
 
 

@@ -12,7 +12,7 @@ MODEL = "claudebench.domains.coordination.locks"
 
 
 def print_locks(answer: dict[str, Any]) -> None:
-    rows = ((each["name"], each["holder"], f"{each['leaseMs'] / 1000:.0f} s") for each in answer["locks"])
+    rows = ((lock["name"], lock["holder"], f"{lock['leaseMs'] / 1000:.0f} s") for lock in answer["locks"])
     output.print_table(("lock", "holder", "lease ends in"), rows)
     if answer["total"] > len(answer["locks"]):
         output.print_note(f"{answer['total']} locks are held; these are {len(answer['locks'])} of them")
@@ -35,7 +35,7 @@ add_commands(
         name="release",
         command="lock.release",
         request_type=f"{MODEL}:LockRequest",
-        help="Release a lock of a holder that cannot do so itself. Its command is stopped.",
+        help="Release a lock on behalf of its holder. The holder's command is stopped.",
         example="claudebench coordinate lock release deploy build-1-4711",
         arguments=("name", "instanceId"),
         hidden=("term",),

@@ -1,4 +1,4 @@
-"""`claudebench open`, `metrics` and `scripts`: the dashboard, and the figures of the servers."""
+"""`claudebench open`, `server metrics` and `server scripts`: the dashboard and the servers' metrics."""
 
 from __future__ import annotations
 
@@ -57,14 +57,15 @@ def open_page(client: TerminalClient, print_only: bool, phone: bool, json: bool)
         output.print_text(url)
 
 
-def _url_for_phone(used: str, public: str) -> str:
+def _url_for_phone(client_url: str, public_url: str) -> str:
+    """Return a server URL that a phone can reach: the client's if it uses HTTPS, or else the advertised one."""
     from claudebench.settings import FILE, LOOPBACK
 
-    url = public if public and not used.startswith("https:") else used
+    url = public_url if public_url and not client_url.startswith("https:") else client_url
     if urlsplit(url).hostname in LOOPBACK:
         raise SettingsError(
             "a phone cannot reach this server; give it an address, such as with: tailscale serve --bg "
-            f"{urlsplit(used).port}. Then set advertise to that URL in {FILE}, and type: claudebench restart"
+            f"{urlsplit(client_url).port}. Then set advertise to that URL in {FILE}, and type: claudebench restart"
         )
     return url
 
@@ -72,31 +73,37 @@ def _url_for_phone(used: str, public: str) -> str:
 def _print_qr_code(url: str) -> None:
     import segno
 
-    segno.make_qr(url).terminal(lines := StringIO(), compact=True)
+    lines = StringIO()
+    segno.make_qr(url).terminal(lines, compact=True)
     for line in lines.getvalue().splitlines():
         click.secho(line, fg="bright_white", bg="black")  # a light theme would invert it
 
 
 def _open_browser(url: str) -> bool:
-    """All users can read the command line of a browser, and only the own server on loopback refuses them the code.
+    """Open a login URL in the browser without letting other local users use its code. Return whether it opened.
 
-    Else the browser gets an address that redirects only this user. A browser in a snap could not read a private file.
+    Every user can read a browser's command line. That is harmless for the user's own server on loopback, which refuses
+    the code from other users. For any other server, the browser gets the address of a temporary local listener, which
+    redirects only this user to the login URL. A private file would not work, because a snap browser cannot read it.
     """
     from claudebench.machine.lock_file import read_server_url
     from claudebench.machine.peer_user import find_peer_user
     from claudebench.settings import LOOPBACK, load
 
-    own = urlsplit(read_server_url(load().data_dir) or "")
-    if own.hostname in LOOPBACK and own.netloc == urlsplit(url).netloc:
+    own_server = urlsplit(read_server_url(load().data_dir) or "")
+    if own_server.hostname in LOOPBACK and own_server.netloc == urlsplit(url).netloc:
         return webbrowser.open(url)
     with suppress(webbrowser.Error, TimeoutError), socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(OPEN_WITHIN_S)
         path = secrets.token_hex(8)  # so that pages of other sites cannot request it
-        Thread(target=webbrowser.get().open, args=(f"http://127.0.0.1:{listener.getsockname()[1]}/{path}",)).start()
+        _, port = listener.getsockname()
+        Thread(target=webbrowser.get().open, args=(f"http://127.0.0.1:{port}/{path}",)).start()
         while True:
-            with listener.accept()[0] as connection, suppress(OSError):
+            connection, _ = listener.accept()
+            with connection, suppress(OSError):
                 connection.settimeout(REQUEST_WITHIN_S)  # browsers open spare connections
-                if find_peer_user(connection) in {os.geteuid(), 0} and path.encode() in connection.recv(65_536):
+                is_user_or_root = find_peer_user(connection) in {os.geteuid(), 0}
+                if is_user_or_root and path.encode() in connection.recv(65_536):
                     connection.sendall(f"HTTP/1.0 303 See Other\r\nLocation: {url}\r\n\r\n".encode())
                     return True
     return False
@@ -132,7 +139,14 @@ def scripts(client: TerminalClient, json: bool) -> None:
         output.print_json(scripts)
         return
     rows = (
-        (each["script"], each.get("replaces"), each["sha"][:12], each["calls"], each.get("p50Ms"), each.get("p99Ms"))
-        for each in scripts
+        (
+            script["script"],
+            script.get("replaces"),
+            script["sha"][:12],
+            script["calls"],
+            script.get("p50Ms"),
+            script.get("p99Ms"),
+        )
+        for script in scripts
     )
     output.print_table(("script", "replaces", "hash", "calls", "p50 ms", "p99 ms"), rows)

@@ -16,7 +16,7 @@ from claudebench.cli.parsing.request_options import Pagination, RequestCommand, 
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from claudebench.cli.client import TerminalClient
 
@@ -47,10 +47,11 @@ def print_components(answer: dict[str, Any]) -> None:
 
 def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
     head = component["component"], component["strategy"], component["epoch"], component["phase"]
-    for each in component["members"]:
-        yield *head, each["process"], each["state"], each["epoch"], each["leaseUntil"], each.get("error")
+    for member in component["members"]:
+        yield *head, member["process"], member["state"], member["epoch"], member["leaseUntil"], member.get("error")
     if not component["members"]:
-        yield *head, *[None] * (len(COMPONENT_COLUMNS) - len(head))
+        empty_cells = [None] * (len(COMPONENT_COLUMNS) - len(head))
+        yield *head, *empty_cells
 
 
 def switchover_progress(component: dict[str, Any]) -> str:
@@ -60,7 +61,7 @@ def switchover_progress(component: dict[str, Any]) -> str:
     if "target" not in component:
         return f"{component['component']}: {component['strategy']} on {len(members)} processes"
     state = "stopped" if phase in STOPPED_PHASES else "running"
-    ready = sum((each["state"], each["epoch"]) == (state, component["epoch"]) for each in members)
+    ready = sum(1 for member in members if member["state"] == state and member["epoch"] == component["epoch"])
     change = f"{component.get('former', component['strategy'])} -> {component['target']}"
     coordinator = f", coordinated by {component['leader']}" if "leader" in component else ", no coordinator"
     return output.format_cell(
@@ -83,22 +84,27 @@ def _step_row(step: dict[str, Any]) -> tuple[Any, ...]:
 
 def print_pattern_shares(answer: dict[str, Any]) -> None:
     """Print the share of commands for each label, with bars on a terminal."""
-    for label, rows in answer.items():
-        bars = sys.stdout.isatty()
-        columns = (label, *SHARE_COLUMNS, *(("actual (top), assessment (bottom)",) if bars else ()))
-        output.print_table(columns, (line for each in rows for line in _share_rows(each, bars=bars)))
+    bars = sys.stdout.isatty()
+    for label, shares in answer.items():
+        columns = [label, *SHARE_COLUMNS]
+        if bars:
+            columns.append("actual (top), assessment (bottom)")
+        output.print_table(columns, (row for share in shares for row in _share_rows(share, bars=bars)))
 
 
-def _share_rows(each: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]]:
-    assessed = each.get("assessmentShare")
-    name = each.get("assessmentLabel")
-    assessment = "" if assessed is None else f"{assessed:.0%} {name}" if name else f"{assessed:.0%}"
-    label = f"{each['letter']} {each['label']}" if "letter" in each else each["label"]
-    row = label, each["commands"], f"{each['share']:.0%}", assessment
+def _share_rows(share: dict[str, Any], *, bars: bool) -> Iterator[tuple[Any, ...]]:
+    """Yield a label's table row. With `bars`, a second row holds the bar for the 2025 assessment's share."""
+    assessed = share.get("assessmentShare")
+    name = share.get("assessmentLabel")
+    assessment = ""
+    if assessed is not None:
+        assessment = f"{assessed:.0%} {name}" if name else f"{assessed:.0%}"
+    label = f"{share['letter']} {share['label']}" if "letter" in share else share["label"]
+    row = label, share["commands"], f"{share['share']:.0%}", assessment
     if not bars:
         yield row
         return
-    yield *row, "\u2588" * round(each["share"] * BAR_WIDTH)
+    yield *row, "\u2588" * round(share["share"] * BAR_WIDTH)
     if assessed is not None:
         yield "", "", "", "", "\u2591" * round(assessed * BAR_WIDTH)
 
@@ -167,19 +173,23 @@ def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None
         if sys.stderr.isatty():
             _report_progress(connect(**server, may_create=True), component, lambda: wait((reply,), POLL_EVERY_S).done)
         result = reply.result()
-    output.print_json(result) if json else output.print_fields(result)
+    if json:
+        output.print_json(result)
+    else:
+        output.print_fields(result)
     if result["outcome"] != "completed":
         raise Exit(EXIT_ROLLED_BACK)
 
 
-def _report_progress(client: TerminalClient, component: str, is_done: Any) -> None:
-    """Print each new stage of a switchover until it ends."""
+def _report_progress(client: TerminalClient, component: str, is_done: Callable[[], object]) -> None:
+    """Print each new stage of a switchover until it ends. `is_done` also waits between polls."""
     printed = ""
     while not is_done():
         try:
             (snapshot,) = client.call("pattern.get", component=component)["components"]
         except ClaudeBenchError:
             return
-        if (progress := switchover_progress(snapshot)) != printed:
+        progress = switchover_progress(snapshot)
+        if progress != printed:
             printed = progress
             output.print_note(printed)

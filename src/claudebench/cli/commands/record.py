@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from click import UsageError, argument, command, get_current_context, option
@@ -23,6 +24,18 @@ EXIT_DIFFERENT = 1
 LOSS_WITHIN_S = 600.0
 DIFFERENCES_MAX = 1_000
 COLUMNS = ("workspace", "type", "id", "store", "record")
+
+
+@dataclass
+class RecordScan:
+    """The result of verifying or rebuilding the SQL record, summed over workspaces."""
+
+    workspaces: list[str] = field(default_factory=list)
+    checked: dict[str, int] = field(default_factory=dict)  # number of rows in each section of the record
+    total: int = 0  # number of differences
+    differences: list[dict[str, Any]] = field(default_factory=list)  # the first `DIFFERENCES_MAX` of them
+
+
 app = create_group("record", "claudebench data record status")
 
 add_commands(
@@ -46,9 +59,12 @@ def verify(json: bool, **server: Any) -> None:
 
     Checks all workspaces, unless you name one. The server keeps running.
     """
-    result = _run_steps(server, "record.verify")
-    output.print_json(result) if json else _print_differences(result)
-    if result["differences"]:
+    scan = _run_steps(server, "record.verify")
+    if json:
+        output.print_json(asdict(scan))
+    else:
+        _print_differences(scan)
+    if scan.differences:
         raise Exit(EXIT_DIFFERENT)
 
 
@@ -60,13 +76,16 @@ def rebuild(json: bool, **server: Any) -> None:
 
     Rebuilds all workspaces, unless you name one. The server keeps running. Rows that only the record has are kept.
     """
-    result = _run_steps(server, "record.rebuild")
-    output.print_json(result) if json else output.print_fields({"rebuilt": result["checked"]})
+    scan = _run_steps(server, "record.rebuild")
+    if json:
+        output.print_json(asdict(scan))
+    else:
+        output.print_fields({"rebuilt": scan.checked})
 
 
 @command(epilog=example("claudebench data loss"))
 @with_global_client
-@option("--recreate", is_flag=True, help="Create the lost tasks again that were not finished. Safe to repeat.")
+@option("--recreate", is_flag=True, help="Recreate the lost tasks that were unfinished. Safe to repeat.")
 @option("--accept", is_flag=True, help="Accept the losses that were shown with CODE.")
 @argument("code", default="", help="The code that this command has shown.")
 @json_option
@@ -79,28 +98,38 @@ def loss(client: TerminalClient, recreate: bool, accept: bool, code: str, json: 
         raise UsageError("to accept a loss, type --accept and the code that claudebench data loss shows")
     client.timeout_s = LOSS_WITHIN_S
     result = client.call("loss.review", recreate=recreate, accept=code)
-    tasks = [task for each in result["losses"] for task in each["tasks"]]
+    tasks = [task for workspace_loss in result["losses"] for task in workspace_loss["tasks"]]
     if json:
         output.print_json(result)
-    elif accept or not result["losses"]:
-        output.print_text("the loss is accepted" if result["losses"] else "no loss is reported")
+    elif not result["losses"]:
+        output.print_text("no loss is reported")
+    elif accept:
+        output.print_text("the loss is accepted")
     else:
-        for each in result["losses"]:
-            _print_loss(each)
-        if any(each["now"] == "lost" and each["before"] in {"pending", "in_progress"} for each in tasks):
+        for workspace_loss in result["losses"]:
+            _print_loss(workspace_loss)
+        if any(task["now"] == "lost" and task["before"] in {"pending", "in_progress"} for task in tasks):
             output.print_text("to create the unfinished lost tasks again: claudebench data loss --recreate")
         output.print_text(f"to accept the loss, and end its report: claudebench data loss --accept {result['code']}")
-    return int(recreate and any(each["problem"] for each in (*result["losses"], *tasks)))
+    failed = recreate and any(loss_or_task["problem"] for loss_or_task in (*result["losses"], *tasks))
+    return 1 if failed else 0
 
 
 def _print_loss(loss: dict[str, Any]) -> None:
-    since = f" after {iso(int(loss['after'].partition('-')[0]))}" if loss["after"] else ""
+    """Print one workspace's loss: when it began, the affected tasks, and what cannot be recreated."""
+    since = ""
+    if loss["after"]:
+        time_ms, _, _ = loss["after"].partition("-")  # a log position starts with its time
+        since = f" after {iso(int(time_ms))}"
     output.print_text(f"{loss['workspace']}: changes{since} {'are' if loss['certain'] else 'may be'} lost")
     if tasks := loss["tasks"]:
-        names = ("id", "before", "now", "text")
-        output.print_table(("task", "before the loss", "now", "text"), ([each[n] for n in names] for each in tasks))
-    for each in (each for each in (loss, *tasks) if each["problem"]):
-        output.print_text(f"{each.get('id', 'its tasks')} cannot be created again: {each['problem']}")
+        rows = ((task["id"], task["before"], task["now"], task["text"]) for task in tasks)
+        output.print_table(("task", "before the loss", "now", "text"), rows)
+    if loss["problem"]:
+        output.print_text(f"its tasks cannot be created again: {loss['problem']}")
+    for task in tasks:
+        if task["problem"]:
+            output.print_text(f"{task['id']} cannot be created again: {task['problem']}")
 
 
 def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:
@@ -117,32 +146,29 @@ def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:
         yield client
 
 
-def _run_steps(server: dict[str, Any], command: str) -> dict[str, Any]:
-    checked: dict[str, int] = {}
-    differences: list[Any] = []
-    workspaces = []
-    total = 0
+def _run_steps(server: dict[str, Any], command: str) -> RecordScan:
+    """Call `record.verify` or `record.rebuild` step by step in each workspace, and add up the results."""
+    scan = RecordScan()
     with output.progress("percent") as report:
         for client in each_workspace(server):
-            workspaces.append(client.workspace)
+            scan.workspaces.append(client.workspace)
             cursor: str | None = ""
             while cursor is not None:
                 step = client.call(command, cursor=cursor)
-                checked[step["section"]] = checked.get(step["section"], 0) + step["checked"]
-                total += len(step["differences"])
-                found = step["differences"][: DIFFERENCES_MAX - len(differences)]
-                differences += [{"workspace": client.workspace, **each} for each in found]
+                scan.checked[step["section"]] = scan.checked.get(step["section"], 0) + step["checked"]
+                scan.total += len(step["differences"])
+                space_left = DIFFERENCES_MAX - len(scan.differences)
+                for difference in step["differences"][:space_left]:
+                    scan.differences.append({"workspace": client.workspace, **difference})
                 report(round(step["progress"] * 100), 100)
                 cursor = step.get("nextCursor")
-    return {"workspaces": workspaces, "checked": checked, "total": total, "differences": differences}
+    return scan
 
 
-def _print_differences(result: dict[str, Any]) -> None:
-    output.print_fields(
-        {"workspaces": len(result["workspaces"]), "compared": result["checked"], "differences": result["total"]}
-    )
-    if result["differences"]:
+def _print_differences(scan: RecordScan) -> None:
+    output.print_fields({"workspaces": len(scan.workspaces), "compared": scan.checked, "differences": scan.total})
+    if scan.differences:
         names = ("workspace", "what", "id", "store", "record")
-        output.print_table(COLUMNS, (tuple(each[name] for name in names) for each in result["differences"]))
-    if result["total"]:
+        output.print_table(COLUMNS, ([difference[name] for name in names] for difference in scan.differences))
+    if scan.total:
         output.print_note("repair the record with: claudebench data record rebuild")

@@ -60,19 +60,20 @@ add_commands(
 
 
 def print_limits(answer: dict[str, Any]) -> None:
-    output.print_table(LIMIT_COLUMNS, (row for each in answer["commands"] for row in _limit_rows(each)))
+    output.print_table(LIMIT_COLUMNS, (row for command in answer["commands"] for row in _limit_rows(command)))
     if not answer["enabled"]:
         output.print_note("this server runs with --limits off, so it applies none of these limits")
 
 
 def _limit_rows(command: dict[str, Any]) -> list[tuple[Any, ...]]:
+    """Return a table row for each of a command's rate limits, or one row with "off" if it has none."""
     refused = command["refused"]
     callers = ", ".join(f"{caller} ({count})" for caller, count in refused.items())
-    tail = command["source"], sum(refused.values()), callers
+    shared_cells = command["source"], sum(refused.values()), callers
     rules = command["limits"] or [{"rate": "off", "burst": None, "key": ""}]
     return [
-        (command["command"], each["rate"], each["burst"], SHARED_BY.get(each["key"], each["key"]), *tail)
-        for each in rules
+        (command["command"], rule["rate"], rule["burst"], SHARED_BY.get(rule["key"], rule["key"]), *shared_cells)
+        for rule in rules
     ]
 
 

@@ -19,14 +19,14 @@ DETAILS = ("upcoming", "history")
 def print_schedules(answer: dict[str, Any]) -> None:
     columns = ("name", "state", "times", "next run (local time)", "last task", "text")
     output.print_table(columns, map(_schedule_row, answer["schedules"]))
-    for each in answer["schedules"]:
-        _print_problem(each)
+    for schedule in answer["schedules"]:
+        _print_problem(schedule)
 
 
-def _schedule_row(each: dict[str, Any]) -> tuple[Any, ...]:
-    times = f"{each['cron']} {each['tz']}" if "cron" in each else f"every {each['every']}"
-    last_task = " ".join(each[name] for name in ("lastTask", "lastTaskStatus") if name in each)
-    return each["name"], each["state"], times, _local_time(each.get("nextRun")), last_task, each["text"]
+def _schedule_row(schedule: dict[str, Any]) -> tuple[Any, ...]:
+    times = f"{schedule['cron']} {schedule['tz']}" if "cron" in schedule else f"every {schedule['every']}"
+    last_task = " ".join(schedule[name] for name in ("lastTask", "lastTaskStatus") if name in schedule)
+    return schedule["name"], schedule["state"], times, _local_time(schedule.get("nextRun")), last_task, schedule["text"]
 
 
 def _local_time(time: str | None) -> str:
@@ -43,7 +43,7 @@ def print_schedule(answer: dict[str, Any]) -> None:
     output.print_fields({name: value for name, value in answer.items() if name not in DETAILS})
     if answer["upcoming"]:
         output.print_text("\nNext runs (local time)")
-        output.print_rows((_local_time(each),) for each in answer["upcoming"])
+        output.print_rows((_local_time(time),) for time in answer["upcoming"])
     if answer["history"]:
         output.print_text("\nHistory")
         output.print_table(
@@ -60,10 +60,16 @@ def find_local_zone() -> str:
     """Return the IANA name of the user's time zone, or UTC if the machine does not reveal it."""
     from claudebench.domains.schedules.timing import load_zone
 
-    names = [given := os.environ.get("TZ", "/etc/localtime").removeprefix(":")]
-    if given.startswith("/"):  # a link into a folder such as /usr/share/zoneinfo, or a copy with its name beside it
-        names += [os.path.realpath(given), read_start("/etc/timezone").strip()]
-    return next(filter(load_zone, (re.sub(r".*/zoneinfo[^/]*/(posix/)?", "", each) for each in names)), "UTC")
+    configured = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
+    candidates = [configured]
+    if configured.startswith("/"):
+        # The file is either a link into /usr/share/zoneinfo, or a copy whose zone is named in /etc/timezone.
+        candidates += [os.path.realpath(configured), read_start("/etc/timezone").strip()]
+    for candidate in candidates:
+        name = re.sub(r".*/zoneinfo[^/]*/(posix/)?", "", candidate)
+        if load_zone(name):
+            return name
+    return "UTC"
 
 
 app = create_group("schedule", 'claudebench schedule add nightly --cron "0 2 * * *" -- Update the dependencies')
@@ -105,7 +111,7 @@ add_commands(
         name="pause",
         command="schedule.pause",
         request_type=f"{MODEL}:ScheduleNameRequest",
-        help="Pause a schedule. Its runs during the pause are not made up for.",
+        help="Pause a schedule. Runs that fall within the pause are skipped.",
         example="claudebench schedule pause nightly",
         arguments=("name",),
     ),
@@ -121,7 +127,7 @@ add_commands(
         name="run",
         command="schedule.trigger",
         request_type=f"{MODEL}:ScheduleNameRequest",
-        help="Create a task of a schedule now. Its next run stays the same.",
+        help="Create a schedule's task now. Its next run stays the same.",
         example="claudebench schedule run nightly",
         arguments=("name",),
     ),

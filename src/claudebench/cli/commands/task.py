@@ -25,9 +25,10 @@ FOLLOW_MS = 500
 
 MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
-NAMED_DEPENDENCIES = 3
-WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}
+NAMED_DEPENDENCIES = 3  # how many of a task's dependencies the list names
+WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result from an agent or the merge queue
 MANAGE = "Add and follow tasks"
+# Matches the instructions for a model at the end of the hints in `domains/sessions/tools.py`.
 MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|If it is a person)\b.*")
 
 
@@ -37,33 +38,37 @@ MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Go on|If it is a person)\b.*
 @with_client
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per piece.")
 def print_output(client: TerminalClient, id_: str, follow: bool, as_json: bool) -> None:
-    """Print the output of a task, of all its attempts."""
+    """Print a task's output from all its attempts."""
     try:
         for text in _read_output(client, id_, follow=follow):
-            output.print_json({"text": text}) if as_json else output.print_text(text, end="")
+            if as_json:
+                output.print_json({"text": text})
+            else:
+                output.print_text(text, end="")
     except KeyboardInterrupt:
         return
 
 
 def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[str]:
+    """Yield a task's output piece by piece. With `follow`, keep waiting for more until the task ends."""
     after = ""
-    is_empty = True
+    has_shown_nothing = True
     client.is_following = follow
     while True:
         page = client.call("task.output", id=id_, after=after)
         if page.get("trimmed"):
             output.print_note("a part of the output was deleted from the event log")
         if page["text"]:
-            is_empty = False
+            has_shown_nothing = False
             yield page["text"]
-        after = page["nextAfter"] or after  # it is empty while the log is
+        after = page["nextAfter"] or after  # an empty event log has no position
         if page["hasMore"]:
             continue
         if page["ended"] or not follow:
             return
-        if is_empty and sys.stderr.isatty():
+        if has_shown_nothing and sys.stderr.isatty():
             output.print_note(f"No output yet. To see why: claudebench task why {id_}")
-            is_empty = False
+            has_shown_nothing = False
         client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
 
 
@@ -81,7 +86,7 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
     if as_json:
         output.print_json(answer)
         return
-    states = [each["state"] for each in answer["items"]]
+    states = [list_item["state"] for list_item in answer["items"]]
     waiting = states.count("waiting")
     new = states.count("new") + waiting
     text = count_noun(new, "task")
@@ -90,10 +95,14 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
     if new < len(states):
         text += f"; {len(states) - new} imported before and left unchanged"
     output.print_text(text)
-    for each in answer["items"]:
-        if each["state"] in ("gone", "cancelled", "failed"):
-            step = "change its text" if each["state"] == "gone" else f"run: claudebench task retry {each['id']}"
-            output.print_note(f"line {each['line']}: {each['id']} is {each['state']}. To have it done, {step}")
+    for list_item in answer["items"]:
+        if list_item["state"] in ("gone", "cancelled", "failed"):
+            step = (
+                "change its text" if list_item["state"] == "gone" else f"run: claudebench task retry {list_item['id']}"
+            )
+            output.print_note(
+                f"line {list_item['line']}: {list_item['id']} is {list_item['state']}. To have it done, {step}"
+            )
     if answer["skipped"]:
         output.print_note(f"skipped, without a checkbox: line {', '.join(map(str, answer['skipped']))}")
     if not states:
@@ -103,9 +112,12 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 def print_tasks(answer: dict[str, Any]) -> None:
     from claudebench.identity import OWNER
 
-    first = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
-    rows = ((*(task.get(name, OWNER) for name in first), *_task_row(task)) for task in answer["tasks"])
-    output.print_table((*first, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
+    extra_columns = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
+    rows = []
+    for task in answer["tasks"]:
+        extra_cells = [task.get(name, OWNER) for name in extra_columns]  # the server owner's tasks name no member
+        rows.append((*extra_cells, *_task_row(task)))
+    output.print_table((*extra_columns, "id", "status", "priority", "assigned to", "attempts", "text"), rows)
     if answer.get("hasMore"):
         least = "" if answer["totalCountExact"] else "at least "
         shown = len(answer["tasks"])
@@ -113,14 +125,17 @@ def print_tasks(answer: dict[str, Any]) -> None:
         output.print_note(
             f"{shown} of {least}{answer['totalCount']} tasks; continue with a higher --limit or {next_page}"
         )
-    for each in answer.get("todoLists", ()):
-        output.print_note(f"{each['instanceId']} has todos of its own: {_describe_todos(each['todos'])}")
+    for todo_list in answer.get("todoLists", ()):
+        output.print_note(f"{todo_list['instanceId']} has todos of its own: {_describe_todos(todo_list['todos'])}")
 
 
 def _describe_todos(todos: list[dict[str, str]]) -> str:
-    done = sum(each["status"] == "completed" for each in todos)
-    current = [f", now: {each['content']}" for each in todos if each["status"] == "in_progress"]
-    return "".join([f"{done} of {len(todos)} completed", *current[:1]])
+    done = sum(1 for todo in todos if todo["status"] == "completed")
+    text = f"{done} of {len(todos)} completed"
+    for todo in todos:
+        if todo["status"] == "in_progress":
+            return f"{text}, now: {todo['content']}"
+    return text
 
 
 def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
@@ -129,7 +144,7 @@ def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
 
 
 def _status(task: dict[str, Any]) -> str:
-    """Return the status, with the dependencies that a task waits for, or at least their number."""
+    """Return a task's status for the list, including what a pending task is waiting for."""
     if "question" in task:
         return "pending, asks you"
     if "runAt" in task:
@@ -140,14 +155,18 @@ def _status(task: dict[str, Any]) -> str:
         return str(task["status"])
     names = task.get("openDependencies", [])[:NAMED_DEPENDENCIES]
     others = task["waitsFor"] - len(names)
-    dependencies = ", ".join([*names, *([f"{others} more"] if others else [])])
-    return f"{task['status']}, {'blocked by' if task.get('blocked') else 'waits for'} {dependencies}"
+    if others:
+        names.append(f"{others} more")
+    relation = "blocked by" if task.get("blocked") else "waits for"
+    return f"pending, {relation} {', '.join(names)}"
 
 
 def _read_work(task: dict[str, Any]) -> dict[str, Any]:
-    """Return the result if it has the fields that agents and landing write. Other results can be any JSON."""
-    result = task.get("result")
-    return result if isinstance(result, dict) and "summary" in result and result.keys() <= WORK_FIELDS else {}
+    """Return the task's result if it has the shape that agents and the merge queue write, or else {}."""
+    result = task.get("result")  # can be any JSON
+    if isinstance(result, dict) and "summary" in result and result.keys() <= WORK_FIELDS:
+        return result
+    return {}
 
 
 def print_claimed(answer: dict[str, Any]) -> None:
@@ -160,7 +179,7 @@ def print_claimed(answer: dict[str, Any]) -> None:
 
 
 def describe_created(task: dict[str, Any], workspace: str) -> str:
-    """Name a new task and who does it. Agents are not offered tasks with a type."""
+    """Return the confirmation for a new task, and how to get it done. Tasks with a type go to workers, not agents."""
     created = f"Created {task['id']} in {workspace}." if workspace else f"Created {task['id']}."
     if "type" in task:
         return f"{created} A worker with the function {task['type']} takes it."
@@ -169,28 +188,38 @@ def describe_created(task: dict[str, Any], workspace: str) -> str:
 
 def print_task(task: dict[str, Any]) -> None:
     """Print the fields of a task, and below them its description and its comments."""
+    output.print_fields(_task_fields(task))
+    if "description" in task:
+        output.print_text(f"\n{task['description']}")
+    if work := _read_work(task):
+        output.print_text(f"\nSummary:\n{work['summary']}")
+    for comment in task.get("comments", ()):
+        output.print_text(f"\n{comment['by']}, {comment['at']}:\n{comment['text']}")
+    if task["status"] == "pending" and sys.stdout.isatty():
+        output.print_note(f"To see why it does not run: claudebench task why {task['id']}")
+
+
+def _task_fields(task: dict[str, Any]) -> dict[str, Any]:
+    """Return the one-line fields of `task get`. Long values are left out, or replaced by a command that shows them."""
     fields = {name: value for name, value in task.items() if name not in ("description", "comments")}
-    if task["status"] == "cancelled" and (reason := fields.pop("error", None)) != "cancelled":  # the default reason
-        fields["reason"] = reason
+    if task["status"] == "cancelled":
+        reason = fields.pop("error", None)
+        if reason != "cancelled":  # the default reason adds nothing
+            fields["reason"] = reason
     if "progress" in task:
         fields["progress"] = _describe_progress(task["progress"])
     if work := _read_work(task):
-        fields |= work | {"result": None, "summary": None}
-    if isinstance(change := task["metadata"].get("change"), dict) and "diff" in change:
+        fields |= work
+        del fields["result"]
+        del fields["summary"]  # printed below the fields
+    change = task["metadata"].get("change")
+    if isinstance(change, dict) and "diff" in change:
         fields["metadata"] = {name: value for name, value in task["metadata"].items() if name != "change"}
         fields["change"] = f"claudebench review {task['id']}"
     if question := task.get("question"):  # its text is among the comments
         step = f"budget raise {task['id']}" if question["kind"] == "budget" else f"task answer {task['id']} TEXT"
         fields["question"] = f"{question['kind']} of {question['by']}; claudebench {step}"
-    output.print_fields(fields)
-    if "description" in task:
-        output.print_text(f"\n{task['description']}")
-    if work:
-        output.print_text(f"\nSummary:\n{work['summary']}")
-    for each in task.get("comments", ()):
-        output.print_text(f"\n{each['by']}, {each['at']}:\n{each['text']}")
-    if task["status"] == "pending" and sys.stdout.isatty():
-        output.print_note(f"To see why it does not run: claudebench task why {task['id']}")
+    return fields
 
 
 def _describe_progress(progress: dict[str, Any]) -> str:
@@ -212,7 +241,7 @@ def print_explanation(answer: dict[str, Any]) -> None:
 
 def print_history(answer: dict[str, Any]) -> None:
     events = answer["events"]
-    rows = ((each["time"], each["type"], describe_caller(each), each["payload"].get("reason")) for each in events)
+    rows = ((event["time"], event["type"], describe_caller(event), event["payload"].get("reason")) for event in events)
     output.print_table(("time", "event", "by", "reason"), rows)
 
 
@@ -237,14 +266,15 @@ def print_finished(answer: dict[str, Any]) -> None:
 
 
 def print_answered(task: dict[str, Any]) -> None:
-    state = "is completed" if task["status"] == "completed" else "goes on with your answer as soon as a worker is free"
-    output.print_text(f"{task['id']} {state}.")
-    if task["status"] != "completed":
+    if task["status"] == "completed":
+        output.print_text(f"{task['id']} is completed.")
+    else:
+        output.print_text(f"{task['id']} continues with your answer as soon as a worker is free.")
         output.print_note("If none is running: claudebench work")
 
 
 def print_hint(answer: dict[str, Any]) -> None:
-    """Print the fact with which a hint begins, without the instructions for a model that follow."""
+    """Print a hint that the server wrote for a model, without the instructions at its end."""
     fact = MODEL_INSTRUCTIONS.sub("", answer["hint"])
     output.print_note(fact.replace("the user has halted", "the operator has halted"))
 
@@ -332,7 +362,7 @@ add_commands(
         name="answer",
         command="task.answer",
         request_type=f"{MODEL}:TaskAnswerRequest",
-        help="Answer the question of a task, so that its work goes on.",
+        help="Answer a task's question, so that its work can continue.",
         example='claudebench task answer t-7 "as an option"',
         arguments=("id", "text"),
         joins_words=True,
@@ -358,7 +388,7 @@ add_commands(
         name="unassign",
         command="task.unassign",
         request_type=f"{MODEL}:TaskUnassignRequest",
-        help="Take a task from its instance. If a person does this, the instance cannot claim it for 30 seconds.",
+        help="Take a task from its instance. If you do this, the instance cannot claim it for 30 seconds.",
         example="claudebench task unassign t-1",
         arguments=("id",),
     ),
@@ -366,7 +396,7 @@ add_commands(
         name="retry",
         command="task.retry",
         request_type=f"{MODEL}:TaskRetryRequest",
-        help="Return a finished task to the queue. A dead letter needs the token of a person.",
+        help="Return a finished task to the queue. A dead letter needs the operator's or a member's token.",
         example="claudebench task retry t-1 --token-file ~/.local/share/claudebench/token",
         arguments=("id",),
     ),
@@ -399,7 +429,7 @@ add_commands(
         request_type=f"{TOOLS}:NextTaskRequest",
         help="Take the most urgent free task, or the one with --id. You keep it until you finish it.",
         example="claudebench task next",
-        descriptions={"keepGoing": "In the shell of an agent: offer it the next free task whenever it stops"},
+        descriptions={"keepGoing": "In an agent's shell: offer the agent the next free task whenever it stops"},
         show=print_taken,
         in_session=True,
     ),
@@ -412,7 +442,7 @@ add_commands(
         arguments=("outcome", "summary"),
         joins_words=True,
         descriptions={
-            "outcome": "completed, failed or given_back; in the program of a worker also question or split",
+            "outcome": "completed, failed or given_back; a worker's program can also use question or split",
             "parts": 'A part of a split, such as {"text": "Test it", "after": ["#1"]}; repeat the option',
         },
         show=print_finished,

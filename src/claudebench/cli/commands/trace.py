@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.domains.traces.outline import TraceRow
 
 BAR_WIDTH = 24
-WIDTH = 120  # of a pipe, which has no width
+WIDTH = 120  # used when the output is not a terminal
 DEPTH_MAX = 12  # deeper steps are not indented further
 ROWS_MAX = 300
 OTHERS_MAX = 5
@@ -78,9 +78,12 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
 
 
 def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSummary], *, json: bool) -> None:
+    """Show the oldest of the traces about a subject, and list a few of the others."""
     first, *others = sorted(traces, key=lambda trace: trace.begin_us)
     _show_trace(client, {"id": first.id, "around": f"{first.begin_us // 1000}-0"}, json=json)
-    for other in () if json else others[:OTHERS_MAX]:
+    if json:
+        return
+    for other in others[:OTHERS_MAX]:
         what = " · ".join(describe_summary(other))
         output.print_note(f"also about {about}: claudebench server trace {other.id[:ID_LENGTH]}  ({what})")
 
@@ -90,7 +93,8 @@ def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -
     if json:
         output.print_json(answer)
         return
-    output.print_text("\n".join(format_trace(msgspec.json.decode(msgspec.json.encode(answer), type=TraceTree))))
+    tree = msgspec.json.decode(msgspec.json.encode(answer), type=TraceTree)
+    output.print_text("\n".join(format_trace(tree)))
     if not answer["spans"]:
         output.print_note("the servers no longer have the steps of this request, only its events")
     print_missing(answer.get("missing", []))
@@ -106,11 +110,12 @@ def print_traces(traces: list[TraceSummary], missing: list[str]) -> None:
 
 
 def _trace_row(trace: TraceSummary) -> tuple[str, ...]:
+    took = format_latency(trace.duration_us) if trace.slowest else ""
     return (
         trace.id[:ID_LENGTH],
         _age(trace.begin_us),
         trace.workspace,
-        ("running, " if trace.running else "") + (format_latency(trace.duration_us) if trace.slowest else ""),
+        f"running, {took}" if trace.running else took,
         " · ".join(describe_summary(trace)),
         describe_slowest(trace),
     )
@@ -148,17 +153,21 @@ def format_trace(trace: TraceTree) -> Iterator[str]:
 
 
 def _format_row(row: TraceRow, axis: TimeAxis, servers: list[str], width: int) -> str:
+    """Format one step of a trace: its duration, its indented description, and its bar on the time axis."""
     step = row.first
     took = "" if step.kind == "event" else format_latency(row.end_us - row.begin_us)
     where = f"(server {servers.index(step.server) + 1})" if step.server and step.server != servers[0] else ""
     text = " ".join(filter(None, (step.name, row.text, where)))
     line = output.format_cell(f"{'  ' * min(row.depth, DEPTH_MAX)}{step.kind:<10} {text}")
-    room = width - BAR_WIDTH - 12
-    return f"{took:>9}  {line[:room]:<{room}} {_bar(axis.place(row.begin_us), axis.place(row.end_us))}"
+    text_width = width - BAR_WIDTH - 12  # 9 columns for the duration, and 3 spaces
+    bar = _bar(axis.place(row.begin_us), axis.place(row.end_us))
+    return f"{took:>9}  {line[:text_width]:<{text_width}} {bar}"
 
 
 def _bar(begin: float, end: float) -> str:
-    """Return a bar between two places on the time axis. It is never empty."""
-    first = min(int(begin * BAR_WIDTH), BAR_WIDTH - 1)
-    full, eighths = divmod(round((end - begin) * BAR_WIDTH * 8) or 1, 8)
-    return " " * first + EIGHTHS[-1] * full + (EIGHTHS[eighths - 1] if eighths else "")
+    """Draw a bar between two positions on the time axis (0 to 1). It is at least an eighth of a character wide."""
+    indent = min(int(begin * BAR_WIDTH), BAR_WIDTH - 1)
+    length_in_eighths = round((end - begin) * BAR_WIDTH * 8) or 1
+    full_blocks, eighths = divmod(length_in_eighths, 8)
+    partial_block = EIGHTHS[eighths - 1] if eighths else ""
+    return " " * indent + EIGHTHS[-1] * full_blocks + partial_block

@@ -30,9 +30,12 @@ def print_webhooks(answer: dict[str, Any]) -> None:
     )
 
 
-def _webhook_row(each: dict[str, Any]) -> tuple[Any, ...]:
-    events = f"{each['format']} notices for {each.get('member', 'everybody')}" if "format" in each else each["events"]
-    return each["id"], each["state"], events, each["retries"], each["url"], each["description"]
+def _webhook_row(webhook: dict[str, Any]) -> tuple[Any, ...]:
+    if "format" in webhook:
+        events = f"{webhook['format']} notices for {webhook.get('member', 'everybody')}"
+    else:
+        events = webhook["events"]
+    return webhook["id"], webhook["state"], events, webhook["retries"], webhook["url"], webhook["description"]
 
 
 webhook_group = create_group(
@@ -125,19 +128,27 @@ def resume(client: TerminalClient, skip_backlog: bool, dry_run: bool, json: bool
     if json:
         output.print_json(answer)
         return
-    state = "paused" if dry_run else "started at the newest event, skipped" if skip_backlog else "started"
-    output.print_text(f"{state if answer['paused'] else 'not paused'}: {_describe(answer)}")
+    if not answer["paused"]:
+        state = "not paused"
+    elif dry_run:
+        state = "paused"
+    elif skip_backlog:
+        state = "started at the newest event, skipped"
+    else:
+        state = "started"
+    output.print_text(f"{state}: {_describe_backlog(answer)}")
     if answer["waiting"] and sys.stderr.isatty() and not (dry_run or skip_backlog):
         with suppress(KeyboardInterrupt):
             _show_progress(client, answer["waiting"])
 
 
-def _describe(answer: dict[str, Any]) -> str:
-    receivers = [
-        f"{answer[name]:,} {name.removesuffix('s') if answer[name] == 1 else name}"
-        for name in ("webhooks", "subscribers")
-        if answer[name]
-    ]
+def _describe_backlog(answer: dict[str, Any]) -> str:
+    """Return a line such as `2 webhooks, 1 subscriber, 40 events waiting`."""
+    receivers = []
+    for plural in ("webhooks", "subscribers"):
+        if count := answer[plural]:
+            noun = plural.removesuffix("s") if count == 1 else plural
+            receivers.append(f"{count:,} {noun}")
     at_least = "" if answer["waitingExact"] else "at least "
     events = "event" if answer["waiting"] == 1 else "events"
     return ", ".join([*receivers, f"{at_least}{answer['waiting']:,} {events} waiting"])

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 NAME_WIDTH = 16
 _WORKSPACE_OPTION = re.compile(r" --workspace[ =]([a-z0-9-]+)")
-_HINT = re.compile(
+# Matches a hint that ends with a command that takes --workspace.
+_WORKSPACE_COMMAND_HINT = re.compile(
     r": claudebench (task|schedule|undo|agent lease|event(?! delivery)|coordinate (batch|state)|fleet instance"
     r"|server (limit|circuit)) [^;,]*\Z"
 )
@@ -35,7 +36,7 @@ def print_text(text: str, end: str = "\n") -> None:
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, fold: int = 1) -> None:
     """Print a table. On a terminal the last column is cut to fit, or the last `fold` columns wrap if `fold` > 1."""
-    texts = [[format_cell(each) for each in row] for row in rows]
+    texts = [[format_cell(cell) for cell in row] for row in rows]
     if not sys.stdout.isatty():
         print_rows([columns, *texts])
         return
@@ -55,11 +56,11 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, fold: 
 
 def print_rows(rows: Iterable[Sequence[Any]]) -> None:
     for row in rows:
-        print("\t".join(format_cell(each) for each in row), flush=True)
+        print("\t".join(format_cell(cell) for cell in row), flush=True)
 
 
 def print_fields(answer: dict[str, Any]) -> None:
-    """Print one line for each field that is not empty. The trace context is for programs, which read JSON."""
+    """Print one line for each non-empty field, except `traceparent`, which only programs need."""
     for name, value in answer.items():
         if name != "traceparent" and value is not None and value not in ({}, []):
             shown = format_cell(value)
@@ -71,33 +72,35 @@ def format_cell(value: Any) -> str:
     """Return a value as one line of text without control characters."""
     if value is None:
         return ""
-    if isinstance(value, list) and all(isinstance(each, str) for each in value):
+    if isinstance(value, list) and all(isinstance(element, str) for element in value):
         value = ", ".join(value)
     text = value if isinstance(value, str) else jsonlib.dumps(value, ensure_ascii=False)
-    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
 def escape_controls(text: str) -> str:
-    """Return a text with visible control characters, except for line breaks and tabs."""
+    """Replace control characters with their Python escape sequences, except for line breaks and tabs."""
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() or char in "\n\t" else repr(char)[1:-1] for char in text)
 
 
 def with_workspace(hint: str) -> str:
     """Add the `--workspace` of this command line to the command at the end of a hint."""
-    given = _WORKSPACE_OPTION.search(" ".join(sys.argv))
-    return f"{hint} --workspace {given[1]}" if given and _HINT.search(hint) and "--workspace" not in hint else hint
+    option = _WORKSPACE_OPTION.search(" ".join(sys.argv))
+    if option and _WORKSPACE_COMMAND_HINT.search(hint) and "--workspace" not in hint:
+        return f"{hint} --workspace {option[1]}"
+    return hint
 
 
 def print_note(text: str) -> None:
-    """Print a note to stderr. A command at its end gets the `--workspace` of this one, if it needs one."""
+    """Print a note to stderr. If it ends with a suggested command, add the current `--workspace` option to it."""
     print(escape_controls(with_workspace(text)), file=sys.stderr)
 
 
 @contextmanager
 def progress(description: str) -> Iterator[Callable[[int, int | None], None]]:
-    """Show a progress bar if stderr is a terminal. The block reports (completed, total)."""
+    """Show a progress bar if stderr is a terminal. Yields a function `report(completed, total)` that updates it."""
     if not sys.stderr.isatty():
         yield lambda _done, _total: None
         return

@@ -38,6 +38,7 @@ CONFLICT = 5
 EXIT_CODES = {InvalidParams: USAGE, NotFound: NOT_FOUND, UnknownCommand: NOT_FOUND, Conflict: CONFLICT, Stale: CONFLICT}
 TOKEN_HINT = "pass a token with --token-file or CLAUDEBENCH_TOKEN; the operator token is DATA_DIR/token"  # noqa: S105
 OPERATOR_HINT = "pass it with --token-file DATA_DIR/token"
+# The MCP tools that server messages mention, and the equivalent commands.
 TOOL_COMMANDS = {
     "next_task": "task next", "finish_task": "task finish", "comment_task": "task comment", "list_tasks": "task list",
     "add_tasks": "task create",
@@ -48,7 +49,7 @@ NUMBER_MESSAGES = {
     r"\S+ is not in the range (\S+)<=x<=(\S+?)\.$": r"use a number from \1 to \2",
     r"\S+ is not in the range x>=": "it must be at least ",
 }
-"""Messages of click, and plainer ones."""
+"""Patterns of click's error messages, and plainer replacements."""
 OTHER_NAMES = {
     "start": "up --detach", "serve": "up", "update": "restart", "upgrade": "restart", "down": "stop",
     "log": "logs", "version": "--version", "setup": "init", "install": "init", "settings": "config show",
@@ -65,7 +66,7 @@ OTHER_NAMES = {
     "message": "agent message", "agent send": "agent message", "task message": "agent message", "watch": "event tail",
     "schedule delete": "schedule remove", "event webhook delete": "event webhook remove",
 }  # fmt: skip
-"""What a new user guesses, and the command to use instead. A guess never runs, so the guard need not know it."""
+"""Names that new users guess, and the command to suggest. They are not aliases, so the guard need not know them."""
 REGISTER_HINT = "for example: claudebench command call system.register instanceId={} 'roles=[]'"
 HINTS = (
     (RateLimited, "too many calls", "the limits are in: claudebench server limit list"),
@@ -137,15 +138,20 @@ def _find_subcommand(context: click.Context, name: str) -> str | None:
 
 
 def _join(parts: Iterable[str]) -> str:
+    """Join the parts of a message into one line, separated by semicolons."""
     return "; ".join(" ".join(part.split()) for part in parts).replace("?; ", "? ")
 
 
 def _error_parts(error: ClaudeBenchError) -> Iterator[str]:
+    """Yield an error's message, followed by any suggestions and hints."""
     issues: Any = error.data.get("errors") if isinstance(error, InvalidParams) else None
-    yield from map(format_issue, issues) if issues else (replace_tool_names(error.message),)
+    if issues:
+        yield from map(format_issue, issues)
+    else:
+        yield replace_tool_names(error.message)
     if nearest := error.data.get("nearest"):
         yield f"did you mean {nearest}?"
-    if hint := _hint(error, error.data) or _hint_by_message(error):
+    if hint := _hint_by_type(error, error.data) or _hint_by_message(error):
         yield hint
     if error.trace_id and isinstance(error, Internal | TimedOut):
         yield f"see what happened: claudebench server trace {error.trace_id[:12]}"
@@ -154,11 +160,18 @@ def _error_parts(error: ClaudeBenchError) -> Iterator[str]:
 
 
 def replace_tool_names(text: str) -> str:
-    """Replace the tools of models by commands: "call next_task" becomes "run `claudebench task next`"."""
-    return _TOOL.sub(lambda found: f"{'run ' if found[1] else ''}`claudebench {TOOL_COMMANDS[found[2]]}`", text)
+    """Replace MCP tool names with commands: "call next_task" becomes "run `claudebench task next`"."""
+
+    def as_command(match: re.Match[str]) -> str:
+        verb, tool = match.groups()
+        command = f"`claudebench {TOOL_COMMANDS[tool]}`"
+        return f"run {command}" if verb else command
+
+    return _TOOL.sub(as_command, text)
 
 
-def _hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
+def _hint_by_type(error: ClaudeBenchError, data: dict[str, Any]) -> str:
+    """Return advice that follows from an error's type and data, or ''."""
     hint = ""
     match error:
         case NotFound() if "instanceId" in data:
@@ -181,12 +194,14 @@ def _hint(error: ClaudeBenchError, data: dict[str, Any]) -> str:
 
 
 def _hint_by_message(error: ClaudeBenchError) -> str:
-    if "list_tasks" in error.message:  # it has this hint for agents
+    """Return the first hint in `HINTS` that matches an error's type and message, or ''."""
+    if "list_tasks" in error.message:  # the message already suggests listing the tasks
         return ""
     return next((hint for type_, text, hint in HINTS if isinstance(error, type_) and text in error.message), "")
 
 
 def format_issue(issue: dict[str, str]) -> str:
+    """Format one validation error as `path: message`, with a spelling suggestion if there is one."""
     path = f"{issue['path']}: " if issue["path"] else ""
     suggestion = f" (did you mean {issue['nearest']}?)" if "nearest" in issue else ""
     return f"{path}{issue['message']}{suggestion}"

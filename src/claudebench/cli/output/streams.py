@@ -1,4 +1,4 @@
-"""Standard streams that are closed, full, or cannot encode a character, and the end of the process."""
+"""Handles standard streams that are closed, full or unable to encode a character, and exits the process."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ STDERR = 2
 
 
 def prepare() -> None:
-    """Open closed streams on /dev/null, and print `?` for a character that the encoding of a stream does not have.
+    """Reopen closed standard streams on /dev/null, and make the streams replace characters that they cannot encode.
 
-    Without this, the next file or socket that the command opens would get the number of the closed stream.
+    Otherwise the next file or socket that the command opens would get a closed stream's file descriptor.
     """
+    # `open` returns the lowest free descriptor, so this fills any gaps among 0, 1 and 2.
     while (fd := os.open(os.devnull, os.O_RDWR)) <= STDERR:
         os.set_inheritable(fd, True)
     os.close(fd)
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(number, "w" if number else "r", 1, "utf-8", closefd=False))  # noqa: SIM115
+            mode = "r" if name == "stdin" else "w"
+            setattr(sys, name, open(number, mode, buffering=1, encoding="utf-8", closefd=False))  # noqa: SIM115
         getattr(sys, name).reconfigure(errors="replace")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 from click.shell_completion import FishComplete, ZshComplete
@@ -11,7 +12,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.options import COMPLETE_VARIABLE, PROGRAM_NAME, complete_from, example
 from claudebench.errors import nearest
 
-# The script of click needs bash 4.4, while macOS has 3.2, and it offers no file names for the program of a worker.
+# click's script needs bash 4.4, but macOS has 3.2. It also completes no file names for a worker's program.
 BASH_SCRIPT = f"""\
 _claudebench_completion() {{
     local IFS=$'\\n'
@@ -20,33 +21,48 @@ _claudebench_completion() {{
 }}
 complete -o default -F _claudebench_completion {PROGRAM_NAME}
 """
+
+
+class CompletionFiles(NamedTuple):
+    """Where a shell's completion is installed, relative to the home directory.
+
+    `load_line` is added to `startup_file`. Both are empty for a shell that finds the script by itself.
+    """
+
+    script: str
+    startup_file: str = ""
+    load_line: str = ""
+
+
 SHELLS = {
-    "bash": (".bash_completions/claudebench.sh", ".bashrc", "source ~/.bash_completions/claudebench.sh"),
-    "zsh": (".zfunc/_claudebench", ".zshrc", "fpath+=~/.zfunc; autoload -Uz compinit; compinit"),
-    "fish": (".config/fish/completions/claudebench.fish", "", ""),
+    "bash": CompletionFiles(".bash_completions/claudebench.sh", ".bashrc", "source ~/.bash_completions/claudebench.sh"),
+    "zsh": CompletionFiles(".zfunc/_claudebench", ".zshrc", "fpath+=~/.zfunc; autoload -Uz compinit; compinit"),
+    "fish": CompletionFiles(".config/fish/completions/claudebench.fish"),
 }
-"""The script in the home directory, and the startup file with the line that loads it."""
 
 
 @click.command(epilog=example("claudebench config completion bash --install"))
 @click.argument("shell", metavar="|".join(SHELLS), shell_complete=complete_from(SHELLS), help="Name of the shell.")
 @click.option("--install", is_flag=True, help="Install the script instead of printing it.")
 def completion(shell: str, install: bool) -> None:
-    """Print or install the completion script of a shell."""
+    """Print or install a shell's completion script."""
     if shell not in SHELLS:
-        suggestion = f"; did you mean {similar}?" if (similar := nearest(shell, SHELLS)) else ""
+        similar = nearest(shell, SHELLS)
+        suggestion = f"; did you mean {similar}?" if similar else ""
         raise click.BadParameter(f"{shell!r} is not supported; use one of {', '.join(SHELLS)}{suggestion}")
-    kind = {"zsh": ZshComplete, "fish": FishComplete}.get(shell)
-    script = kind(completion, {}, PROGRAM_NAME, COMPLETE_VARIABLE).source() if kind else BASH_SCRIPT
+    completer = {"zsh": ZshComplete, "fish": FishComplete}.get(shell)
+    script = completer(completion, {}, PROGRAM_NAME, COMPLETE_VARIABLE).source() if completer else BASH_SCRIPT
     if not install:
         output.print_text(script, end="")
         return
-    name, startup_name, line = SHELLS[shell]
-    path = Path.home() / name
-    startup = Path.home() / startup_name
+    files = SHELLS[shell]
+    path = Path.home() / files.script
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(script, encoding="utf-8")
-    if line and not (startup.exists() and line.encode() in startup.read_bytes()):
-        with startup.open("a", encoding="utf-8") as file:
-            file.write(f"\n{line}\n")
+    if files.startup_file:
+        startup = Path.home() / files.startup_file
+        is_loaded = startup.exists() and files.load_line.encode() in startup.read_bytes()
+        if not is_loaded:
+            with startup.open("a", encoding="utf-8") as file:
+                file.write(f"\n{files.load_line}\n")
     output.print_text(f"installed {path}; start a new {shell} to use it")

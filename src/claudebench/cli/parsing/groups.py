@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class LazyCommand(click.Command):
-    """Stands for a command in the help and the completions of its group. `load` returns the real one."""
+    """A placeholder for a command in its group's help and completions. `load` returns the real command."""
 
     def __init__(self, name: str, summary: str, load: Callable[[], click.Command]) -> None:
         super().__init__(name, help=summary)
@@ -22,11 +22,14 @@ class LazyCommand(click.Command):
 
 
 def lazy(name: str, module: str, summary: str) -> LazyCommand:
-    """Return the command that a module of `cli` declares under this name. Without a help text, it gets the summary."""
+    """Return a placeholder for the command `name` in `claudebench.cli.<module>`, which is imported on first use.
+
+    The group's help shows `summary`. It also becomes the help text of a command that has none.
+    """
 
     def load() -> click.Command:
         declared = vars(import_module(f"claudebench.cli.{module}")).values()
-        (command,) = (each for each in declared if isinstance(each, click.Command) and each.name == name)
+        (command,) = (value for value in declared if isinstance(value, click.Command) and value.name == name)
         command.help = command.help or summary
         return command
 
@@ -49,8 +52,9 @@ class SectionedGroup(click.Group):
 
     def load_all(self) -> Self:
         """Replace every lazy command by the real one, at all levels. This is for documentation and tests."""
-        for name, each in self.commands.items():
-            self.commands[name] = command = each.load() if isinstance(each, LazyCommand) else each
+        for name, entry in self.commands.items():
+            command = entry.load() if isinstance(entry, LazyCommand) else entry
+            self.commands[name] = command
             if isinstance(command, SectionedGroup):
                 command.load_all()
         return self
@@ -67,7 +71,9 @@ class SectionedGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, command, rest = super().resolve_command(ctx, args)
-        return name, command.load() if isinstance(command, LazyCommand) else command, rest
+        if isinstance(command, LazyCommand):
+            command = command.load()
+        return name, command, rest
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the sections of commands, and the options below them."""
@@ -84,15 +90,17 @@ class SectionedGroup(click.Group):
 
 
 class GroupWithDefault(SectionedGroup):
-    """Runs the command `default` unless the first word names another one."""
+    """A group that runs its `default` command unless the first argument names another command."""
 
     def __init__(self, name: str, default: str, **options: Any) -> None:
         super().__init__(name, **options)
         self.default = default
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_named = args[:1] and args[0] in {*self.commands, *ctx.help_option_names, "--"}
-        return super().parse_args(ctx, args if is_named or ctx.resilient_parsing else [self.default, *args])
+        names_command = bool(args) and args[0] in {*self.commands, *ctx.help_option_names, "--"}
+        if not names_command and not ctx.resilient_parsing:  # click parses resiliently during tab completion
+            args = [self.default, *args]
+        return super().parse_args(ctx, args)
 
 
 def create_group(name: str, example_line: str, help_text: str | None = None) -> SectionedGroup:

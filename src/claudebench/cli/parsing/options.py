@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 PROGRAM_NAME = "claudebench"
 COMPLETE_VARIABLE = "_CLAUDEBENCH_COMPLETE"
-NO_WRAP = "\b\n"
+NO_WRAP = "\b\n"  # click does not rewrap a help paragraph that starts with this
 OWN_SERVER = ""
 """The URL that stands for the server of this user on this machine."""
 PATH = click.Path(readable=False, path_type=Path)
@@ -28,7 +28,7 @@ url_option = click.option(
 )  # fmt: skip
 workspace_option = click.option(
     "--workspace", envvar="CLAUDEBENCH_WORKSPACE", show_envvar=True, metavar="NAME",
-    help="Workspace [default: that of the repository, else of the server].",
+    help="Workspace [default: the repository's, or else the server's].",
 )  # fmt: skip
 token_file_option = click.option(
     "--token-file", type=PATH, envvar="CLAUDEBENCH_TOKEN_FILE", show_envvar=True, metavar="FILE",
@@ -57,11 +57,11 @@ def example(line: str) -> str:
 
 def complete_from(choices: Iterable[str]) -> Callback:
     """Return a `shell_complete` function. Unlike `click.Choice`, it lets other values through."""
-    return lambda _context, _parameter, typed: [each for each in choices if each.startswith(typed)]
+    return lambda _context, _parameter, typed: [choice for choice in choices if choice.startswith(typed)]
 
 
 def server_options(function: Callback) -> Callback:
-    """Add --url, --workspace and --token-file, which have the names of the parameters of `connect`."""
+    """Add --url, --workspace and --token-file. Their values can be passed to `connect` as keyword arguments."""
     return url_option(workspace_option(token_file_option(function)))
 
 
@@ -71,7 +71,7 @@ def with_client(function: Callback, *, may_create: bool = False) -> Callback:
 
 
 with_creating_client = partial(with_client, may_create=True)
-"""For a command whose workspace need not exist: it writes to it, waits for it, or reads nothing of it."""
+"""Like `with_client`, for a command whose workspace need not exist yet."""
 
 
 def with_global_client(function: Callback) -> Callback:
@@ -80,10 +80,13 @@ def with_global_client(function: Callback) -> Callback:
 
 
 def _pass_client(function: Callback, *names: str, may_create: bool = False) -> Callback:
+    """Wrap a command so that it receives a connected client in place of the options in `names`."""
+
     @wraps(function)
     def run(**values: Any) -> Any:
         from claudebench.cli.client import connect
 
-        return function(connect(**{name: values.pop(name) for name in names}, may_create=may_create), **values)
+        connect_options = {name: values.pop(name) for name in names}
+        return function(connect(**connect_options, may_create=may_create), **values)
 
     return run

@@ -1,4 +1,4 @@
-"""Makes a command of the server available on the command line, with the fields of its request as options.
+"""Exposes a server command on the command line, with its request fields as options.
 
 The request type is imported only when the options are needed, since importing the server's types is slow.
 """
@@ -33,12 +33,13 @@ Schema = dict[str, Any]
 PAGE_SIZE = 1000
 ALL_WORKSPACES = ", without --workspace of the 50 workspaces that changed last"
 METAVARS = {"integer": "N", "number": "N", "array": "A,B", "object": OBJECT_METAVAR, "": "JSON|TEXT"}
+# The JSON Schema keywords for a lower and an upper bound, and the unit that the help shows.
 BOUND_KEYWORDS = (("minimum", "maximum", ""), ("minLength", "maxLength", " characters"), ("minItems", "maxItems", ""))
 
 
 @dataclass(frozen=True, slots=True)
 class Pagination:
-    """Names of the items field, the cursor parameter and the field with the next cursor.
+    """How a list command is paginated: the names of its items field, cursor parameter and next-cursor field.
 
     `--all` also reads other workspaces if `all_workspaces` is set and the user selected none.
     """
@@ -51,18 +52,31 @@ class Pagination:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestCommand:
-    """A command of the server. The request fields in `arguments` are positional, all others are options.
+    """The declaration of a CLI command that calls one server command. Its options come from the request type.
 
-    A dot separates the names of a nested field: `task.text`. With `joins_words`, the last argument takes several words.
+    Fields are named as on the wire, with a dot for a nested field: `task.text`.
 
-    Fields in `hidden` have no option. `descriptions` replaces the help of fields that was written for models.
-    `defaults` returns values for fields that were not given. With `in_session`, the command is called for the agent
-    session whose shell runs it. The reply of `extra_query` is added to that of a list without filters. The field
-    `names_agent` has the name of an agent, whose workspace is the default. The program of a worker calls `for_worker`
-    instead, with the id and the epoch of its task.
-
-    `show` prints the reply. On a terminal, a change is followed by its workspace, or replaced by the line that
-    `summary` makes from reply and workspace. `is_failure` marks replies that must exit with 1.
+    Attributes:
+        name: The name on the command line.
+        command: The server command to call.
+        request_type: The request struct, as `module:Class`.
+        help: The help text.
+        example: A command line shown at the end of the help.
+        arguments: The fields that are positional arguments. All other fields are options.
+        hidden: The fields that get no option.
+        descriptions: Replacement help for fields whose descriptions were written for models.
+        joins_words: Whether the last argument takes several words, which are joined with spaces.
+        changes: Whether the command changes state. If so, it gets `--idempotency-key`, and on a terminal its output
+            ends with the workspace.
+        pagination: How to fetch further pages of a list.
+        show: Prints the reply.
+        is_failure: Returns whether a successful reply must still exit with 1.
+        in_session: Whether to call the command as the agent session whose shell runs it.
+        for_worker: The server command that a worker's program calls instead, with its task's id and epoch.
+        names_agent: The field that holds an agent's name. That agent's workspace becomes the default.
+        defaults: Returns values for fields that the user did not set.
+        extra_query: A second server command, whose reply is merged into an unfiltered list.
+        summary: Builds a line from the reply and the workspace. On a terminal, it replaces `show`.
     """
 
     name: str
@@ -87,10 +101,13 @@ class RequestCommand:
 
 
 def add_commands(app: SectionedGroup, *commands: RequestCommand, section: str = "Commands") -> None:
-    app.add_section(section, *(LazyCommand(each.name, each.help, partial(_build_command, each)) for each in commands))
+    """Add commands to a section of a group. Each command's options are built only when it is used."""
+    for command in commands:
+        app.add_section(section, LazyCommand(command.name, command.help, partial(_build_command, command)))
 
 
 def _build_command(command: RequestCommand) -> click.Command:
+    """Build the click command for a declaration, with a parameter for each request field."""
     fields = list(_request_fields(command))
     for field in fields:
         description = command.descriptions.get(field.path[-1]) or field.schema.get("description", "")
@@ -121,10 +138,12 @@ class RequestField:
     @property
     def name(self) -> str:
         """The name of the parameter. Arguments get a suffix to avoid clashes with options such as --url."""
-        return "_".join(self.path).lower() + "_" * self.is_argument
+        name = "_".join(self.path).lower()
+        return f"{name}_" if self.is_argument else name
 
     @property
     def cli_name(self) -> str:
+        """The name that the user sees: `instanceId` becomes `--instance-id`, or `INSTANCE-ID` as an argument."""
         name = self.path[-1].removesuffix("Ms") if self.is_duration else self.path[-1]
         words = re.sub(r"(?<=[a-z])(?=[A-Z])|_", "-", name)
         return words.upper() if self.is_argument else f"--{words.lower()}"
@@ -142,56 +161,59 @@ class RequestField:
     def build_parameter(self) -> click.Parameter:
         """Return a parameter that takes any text: the server checks the value."""
         if self.is_argument:
-            metavar, nargs = (f"{self.cli_name}...", -1) if self.joins_words else (self.cli_name, 1)
+            metavar = f"{self.cli_name}..." if self.joins_words else self.cli_name
+            nargs = -1 if self.joins_words else 1
             metavar = f"[{metavar}]" if self.is_optional else metavar
             required = not self.is_optional
             return click.Argument([self.name], required=required, metavar=metavar, nargs=nargs, help=self._help_text())
         if self.json_type == "boolean":
             return click.Option([self.cli_name, self.name], is_flag=True, help=self._help_text())
         choices = self.schema.get("enum", ())
+        placeholder = "|".join(choices) or METAVARS.get(self.json_type)
         return click.Option(
             [self.cli_name, self.name],
-            metavar="10m" if self.is_duration else "|".join(choices) or METAVARS.get(self.json_type),
+            metavar="10m" if self.is_duration else placeholder,
             multiple=self.json_type in ("array", "object"),
             shell_complete=complete_from(choices),
             help=self._help_text(),
         )
 
     def parse(self, value: Any) -> Any:
+        """Convert the value that click has collected to the field's JSON value."""
         if self.is_duration:
             return self._parse_duration(value)
         if self.joins_words:
             return " ".join(value)
-        if "$ref" in self.schema.get("items", ()):
-            return [parse_value(each) for each in value]
+        if "$ref" in self.schema.get("items", ()):  # an array of objects: one for each use of the option
+            return [parse_value(text) for text in value]
         if self.json_type == "array":
-            return [item for each in value for item in each.split(",") if item]
+            return [element for text in value for element in text.split(",") if element]
         if self.json_type == "object":
             return parse_object(value)
         return value if self.json_type in ("string", "boolean") else parse_value(value)
 
     def _parse_duration(self, text: str) -> int:
         ms = int(parse_duration(text, self.cli_name) / timedelta(milliseconds=1))
-        least_ms = self.schema.get("minimum", 0)
-        most_ms = self.schema.get("maximum", inf)
-        if ms < least_ms:
-            raise SettingsError(f"{self.cli_name} must be at least {format_wait(least_ms / 1000)}, not {text}")
-        if ms > most_ms:
-            raise SettingsError(f"{self.cli_name} must be at most {format_wait(most_ms / 1000)}, not {text}")
+        min_ms = self.schema.get("minimum", 0)
+        max_ms = self.schema.get("maximum", inf)
+        if ms < min_ms:
+            raise SettingsError(f"{self.cli_name} must be at least {format_wait(min_ms / 1000)}, not {text}")
+        if ms > max_ms:
+            raise SettingsError(f"{self.cli_name} must be at most {format_wait(max_ms / 1000)}, not {text}")
         return ms
 
     def _help_text(self) -> str:
+        """Return the field's description, followed by its bounds and its default."""
         description = self.schema.get("description", "")
         if self.is_duration:
             default = f" [default: {format_duration(self.default)}]" if self.default else ""
             return f"{description.replace(', in milliseconds', '')}.{default}"
-        bounds = [
-            f"{self.schema[minimum]} to {self.schema[maximum]}{unit}"
-            if minimum in self.schema
-            else f"at most {self.schema[maximum]}{unit}"
-            for minimum, maximum, unit in BOUND_KEYWORDS
-            if maximum in self.schema
-        ]
+        bounds = []
+        for minimum, maximum, unit in BOUND_KEYWORDS:
+            if minimum in self.schema and maximum in self.schema:
+                bounds.append(f"{self.schema[minimum]} to {self.schema[maximum]}{unit}")
+            elif maximum in self.schema:
+                bounds.append(f"at most {self.schema[maximum]}{unit}")
         limits = f" ({', '.join(bounds)})" if bounds else ""
         if description.endswith("]"):  # it names its own default
             return str(description)
@@ -215,21 +237,29 @@ def _request_fields(command: RequestCommand) -> Iterator[RequestField]:
 
 
 def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] = ()) -> Iterator[RequestField]:
+    """Yield the fields of a request struct, replacing each nested struct with its own fields."""
     import msgspec
 
-    for each in msgspec.structs.fields(type_):
-        path = (*parents, each.encode_name)
-        if isinstance(each.type, type) and issubclass(each.type, msgspec.Struct):
-            yield from _walk_fields(each.type, command, path)
+    for field in msgspec.structs.fields(type_):
+        path = (*parents, field.encode_name)
+        if isinstance(field.type, type) and issubclass(field.type, msgspec.Struct):
+            yield from _walk_fields(field.type, command, path)
             continue
-        schema = msgspec.json.schema(each.type)
-        schemas = [one for one in schema.get("anyOf", (schema,)) if one.get("type") != "null"]
-        default = None if each.default in (msgspec.NODEFAULT, msgspec.UNSET) else each.default
-        details = schemas[0] | {name: schema[name] for name in ("description",) if name in schema}
+        schema = msgspec.json.schema(field.type)
+        # For a union, such as `str | None`, use the first variant that is not null.
+        variants = [variant for variant in schema.get("anyOf", (schema,)) if variant.get("type") != "null"]
+        field_schema = dict(variants[0])
+        if "description" in schema:
+            field_schema["description"] = schema["description"]
         name = ".".join(path)
         joins_words = command.joins_words and name == command.arguments[-1]
         yield RequestField(
-            path, details, name in command.arguments, default, joins_words, joins_words and each.default is None
+            path=path,
+            schema=field_schema,
+            is_argument=name in command.arguments,
+            default=None if field.default in (msgspec.NODEFAULT, msgspec.UNSET) else field.default,
+            joins_words=joins_words,
+            is_optional=joins_words and field.default is None,
         )
 
 
@@ -237,12 +267,15 @@ def _walk_fields(type_: Any, command: RequestCommand, parents: tuple[str, ...] =
 
 
 def _run_command(command: RequestCommand, fields: list[RequestField], /, **values: Any) -> int:
+    """Build the request from the option values, call the server and print the reply. Return the exit code."""
     params = command.defaults()
     for field in fields:
-        if (value := values[field.name]) not in (None, False, ()):
+        value = values[field.name]
+        if value not in (None, False, ()):  # click's values for an option that was left out
             _set_path(params, field.path, field.parse(value))
     client = _connect(command, params, values)
-    metadata = {} if (key := values.get("idempotency_key")) is None else {"idempotencyKey": key}
+    idempotency_key = values.get("idempotency_key")
+    metadata = {} if idempotency_key is None else {"idempotencyKey": idempotency_key}
     try:
         if command.pagination:
             limit = _item_limit(fields, params, fetch_all=values["all_"])
@@ -261,18 +294,21 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
         command.show(result)
         if command.changes and client.workspace and sys.stdout.isatty():
             output.print_fields({"workspace": client.workspace})
-    return int(command.is_failure(result))
+    return 1 if command.is_failure(result) else 0
 
 
 def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, Any], params: dict[str, Any]) -> Any:
+    """Call the server as a worker's program, as an agent session, or directly, as the command declares."""
     from claudebench.cli.client import SESSION_VARIABLE, call_in_session
 
-    if command.for_worker and (task := os.environ.get("CLAUDEBENCH_TASK")) and params.get("id", task) == task:
+    worker_task_id = os.environ.get("CLAUDEBENCH_TASK")
+    if command.for_worker and worker_task_id and params.get("id", worker_task_id) == worker_task_id:
         epoch = parse_value(os.environ.get("CLAUDEBENCH_EPOCH") or "null")
-        return client.call(command.for_worker, metadata, **params | {"id": task, "epoch": epoch})
+        return client.call(command.for_worker, metadata, **params | {"id": worker_task_id, "epoch": epoch})
     if command.in_session:
         return call_in_session(client, command.command, metadata, params)
-    if command.command == "task.create" and (session := os.environ.get(SESSION_VARIABLE)):
+    session = os.environ.get(SESSION_VARIABLE)
+    if command.command == "task.create" and session:
         metadata["sessionId"] = session  # so that the server can tell an agent in a loop from a script
     return client.call(command.command, metadata, **params)
 
@@ -288,6 +324,7 @@ def _connect(command: RequestCommand, params: dict[str, Any], values: dict[str, 
 
 
 def _set_path(params: dict[str, Any], path: tuple[str, ...], value: Any) -> None:
+    """Set a value in nested dictionaries, creating the missing levels."""
     *parents, last = path
     for name in parents:
         params = params.setdefault(name, {})
@@ -298,52 +335,63 @@ def _item_limit(fields: list[RequestField], params: dict[str, Any], *, fetch_all
     """Return the number of requested items. An invalid limit counts as 0, so that the server rejects it."""
     default = next(field.default for field in fields if field.path == ("limit",))
     limit = params.get("limit", default)
-    return inf if fetch_all else limit if isinstance(limit, int) else 0
+    if fetch_all:
+        return inf
+    return limit if isinstance(limit, int) else 0
 
 
 def _fetch_list(
-    client: TerminalClient, method: str, names: Pagination, params: dict[str, Any], limit: float, workspace: str | None
+    client: TerminalClient,
+    method: str,
+    pagination: Pagination,
+    params: dict[str, Any],
+    limit: float,
+    workspace: str | None,
 ) -> dict[str, Any]:
-    """Fetch up to `limit` items, or all items of all workspaces, which then get the name of their workspace."""
-    with output.progress(names.items_field) as report:
-        if limit < inf or workspace or names.cursor_param in params or not names.all_workspaces:
-            return _fetch_items(client, method, names, params, limit, report)
+    """Fetch up to `limit` items. An unlimited list may cover all workspaces; each item then names its workspace."""
+    has_cursor = pagination.cursor_param in params
+    covers_all_workspaces = pagination.all_workspaces and limit == inf and not workspace and not has_cursor
+    with output.progress(pagination.items_field) as report:
+        if not covers_all_workspaces:
+            return _fetch_items(client, method, pagination, params, limit, report)
         items: list[Any] = []
         for name in client.call("workspace.list")["workspaces"]:
             client.select_workspace(name)
-            found = _fetch_items(client, method, names, params, limit, report)[names.items_field]
-            items += [{"workspace": name, **item} for item in found]
-    return {names.items_field: items, "hasMore": False}
+            workspace_items = _fetch_items(client, method, pagination, params, limit, report)[pagination.items_field]
+            items += [{"workspace": name, **item} for item in workspace_items]
+    return {pagination.items_field: items, "hasMore": False}
 
 
 def _fetch_items(
     client: TerminalClient,
     method: str,
-    names: Pagination,
+    pagination: Pagination,
     params: dict[str, Any],
     limit: float,
     report: Callable[[int, int | None], None],
 ) -> dict[str, Any]:
     """Fetch pages until enough items are collected. Return the last page with all items."""
     items: list[Any] = []
-    query = dict(params) if limit < inf else {"limit": PAGE_SIZE} | params
-    if PAGE_SIZE < limit < inf:
+    query = dict(params)
+    if limit == inf:
+        query.setdefault("limit", PAGE_SIZE)
+    elif limit > PAGE_SIZE:
         query["limit"] = PAGE_SIZE
     while True:
         page = client.call(method, **query)
-        items += page[names.items_field]
+        items += page[pagination.items_field]
         report(len(items), page.get("totalCount"))
         if not page["hasMore"] or len(items) >= limit:
-            return {**page, names.items_field: items}
-        query[names.cursor_param] = page[names.next_cursor_field]
+            return {**page, pagination.items_field: items}
+        query[pagination.cursor_param] = page[pagination.next_cursor_field]
         if limit < inf:
             query["limit"] = min(limit - len(items), PAGE_SIZE)
 
 
 def _translate_error(error: ClaudeBenchError, command: RequestCommand, fields: list[RequestField]) -> ClaudeBenchError:
-    """Replace field names by option names. A failed query has no effect, so its outcome is never unknown."""
+    """Rewrite a server error for the command line, replacing field names with option names."""
     if not command.changes:
-        error.outcome = "not_done"
+        error.outcome = "not_done"  # a query has no effect, so its outcome is never unknown
     if isinstance(error, InvalidParams):
         issues: Any = error.data.get("errors", ())
         for issue in issues:
@@ -359,15 +407,16 @@ def _translate_error(error: ClaudeBenchError, command: RequestCommand, fields: l
 def _with_option_names(text: str, fields: list[RequestField]) -> str:
     """Replace fields in backticks by their options: "leave out `to`" becomes "leave out --to"."""
     options = {".".join(field.path): field.cli_name for field in fields}
-    return re.sub(r"`([\w.]+)`", lambda name: options.get(name[1], name[0]), text)
+    return re.sub(r"`([\w.]+)`", lambda match: options.get(match[1], match[0]), text)
 
 
 def _nested_options(path: str, fields: list[RequestField]) -> list[str]:
-    """Return the options whose values are members of the object at `path`. It is missing if none was given."""
+    """Return the options that set the fields of the nested object at `path`."""
     return [field.cli_name for field in fields if path and ".".join(field.path).startswith(f"{path}.")]
 
 
 def _option_name(path: str, fields: list[RequestField]) -> str:
+    """Convert the field path in a validation error to its option: `metadata.ticket` becomes `--metadata ticket`."""
     for field in fields:
         dotted = ".".join(field.path)
         if path.startswith(f"{dotted}["):  # the message describes the entry

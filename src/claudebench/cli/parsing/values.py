@@ -23,21 +23,25 @@ def parse_duration(text: str, option: str) -> timedelta:
     """Return a duration such as `30m` or `7d`.
 
     Raises:
-        SettingsError: the text is none. The message names the option.
+        SettingsError: the text is not a duration. The message names the option.
     """
-    found = _DURATION.fullmatch(text)
-    if not found:
+    match = _DURATION.fullmatch(text)
+    if not match:
         raise SettingsError(
             f"{option} {text[:40]!r} is not a duration: write a number with a unit, such as 30s, 10m or 7d"
         )
-    return timedelta(**{_UNITS[found[2]]: int(found[1])})
+    number, unit = match.groups()
+    return timedelta(**{_UNITS[unit]: int(number)})
 
 
 def format_duration(ms: int) -> str:
-    """Return a duration as `parse_duration` reads it: `1h` instead of `3600s`."""
-    length = timedelta(milliseconds=ms)
-    unit = next(unit for unit in reversed(_UNITS) if not length % timedelta(**{_UNITS[unit]: 1}))
-    return f"{length // timedelta(**{_UNITS[unit]: 1})}{unit}"
+    """Format a duration in the largest unit that divides it evenly: `1h` instead of `3600s`."""
+    duration = timedelta(milliseconds=ms)
+    for unit in ("d", "h", "m", "s"):
+        count, remainder = divmod(duration, timedelta(**{_UNITS[unit]: 1}))
+        if not remainder:
+            return f"{count}{unit}"
+    return f"{duration // timedelta(milliseconds=1)}ms"
 
 
 def parse_value(text: str) -> Any:
@@ -66,7 +70,8 @@ def parse_object(
         key, equals, value = argument.partition("=")
         if not key or not equals:
             raise click.BadParameter(f"{argument!r} is neither a JSON object nor key=value")
-        _set_path(result, key.split(".") if nested else [key], value if is_text(key) else parse_value(value))
+        path = key.split(".") if nested else [key]
+        _set_path(result, path, value if is_text(key) else parse_value(value))
     return result
 
 
@@ -79,6 +84,7 @@ def _parse_json_object(texts: list[str]) -> dict[str, Any]:
 
 
 def _set_path(target: dict[str, Any], path: list[str], value: Any) -> None:
+    """Set a value in nested dictionaries, and refuse to overwrite an earlier one."""
     *outer, last = path
     for name in outer:
         target = target.setdefault(name, {})

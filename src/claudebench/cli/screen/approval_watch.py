@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 REFRESH_S = 1.0
 COLUMNS = ("id", "instanceId", "workspace", "call", "reason", "ruleId")
-ROWS_BELOW = 6
+ROWS_BELOW = 6  # terminal rows needed for the text around a call
 WAITING = "Waiting for questions of your agents. q ends this."
 
 
@@ -28,7 +28,7 @@ WAITING = "Waiting for questions of your agents. q ends this."
 @with_global_client
 @json_option
 def watch(client: TerminalClient, json: bool) -> None:
-    """Answer each question of an agent when it comes, with one key.
+    """Answer each agent's question as it arrives, with one key.
 
     In a pipe, or with --json, each question is printed once.
     """
@@ -42,13 +42,13 @@ def watch(client: TerminalClient, json: bool) -> None:
 
 
 def _ask(prompt: QuestionPrompt) -> None:
-    """Print each question in full. Below it, a part that changes shows the keys."""
+    """Print each question in full and let the user answer it, until they quit. A live footer shows the keys."""
     from rich.console import Console, Group
     from rich.live import Live
     from rich.text import Text
 
     console = Console(markup=False, highlight=False, emoji=False)
-    printed = None
+    printed_key = None
     with read_keys() as wait_for_keys, Live(console=console, auto_refresh=False, transient=True) as live:
         while True:
             problem = _refresh(prompt)
@@ -57,41 +57,43 @@ def _ask(prompt: QuestionPrompt) -> None:
             question = prompt.questions[0] if prompt.questions else None
             lines = [*prompt.result.splitlines(), ""] if prompt.result else []
             prompt.result = ""
-            if question and question_key(question) != printed:
+            if question and question_key(question) != printed_key:
                 lines += prompt.describe_question()
-            printed = question and question_key(question)
+            printed_key = question_key(question) if question else None
             if lines:
                 console.print(Text(output.escape_controls("\n".join(lines))), soft_wrap=True)
-            below = prompt.describe_answer() or [problem or WAITING]
+            footer = prompt.describe_answer() or [problem or WAITING]
             if question and len(Text(question["call"]).wrap(console, console.width)) > console.height - ROWS_BELOW:
-                below = ["This call is longer than the terminal. Scroll up to read all of it.", *below]
-            live.update(Group(*(Text(output.format_cell(each)) for each in below)), refresh=True)
+                footer = ["This call is longer than the terminal. Scroll up to read all of it.", *footer]
+            live.update(Group(*(Text(output.format_cell(line)) for line in footer)), refresh=True)
             prompt.mark_shown()
             pressed = wait_for_keys(REFRESH_S)
-            if not prompt.press(pressed) and QUIT in pressed:
+            was_handled = prompt.press(pressed)
+            if not was_handled and QUIT in pressed:
                 return
 
 
 def _refresh(prompt: QuestionPrompt) -> str:
-    """Read the questions. Return why this is not possible, or ''."""
+    """Reload the questions. Return a message if the server cannot be reached, or else ''."""
     try:
         prompt.refresh()
     except (TimedOut, Unavailable) as error:
-        return f"{error.message}. This goes on as soon as the server replies. q ends it."
+        return f"{error.message}. This continues as soon as the server replies. q ends it."
     return ""
 
 
 def _print_questions(prompt: QuestionPrompt, *, json: bool) -> None:
+    """Poll for questions until interrupted, and print each one once."""
     printed: set[tuple[str, str]] = set()
     while True:
         prompt.refresh()
-        questions = {question_key(each): each for each in prompt.questions}
-        for key, each in questions.items():
+        questions = {question_key(question): question for question in prompt.questions}
+        for key, question in questions.items():
             if key in printed:
                 continue
             if json:
-                output.print_json(each)
+                output.print_json(question)
             else:
-                output.print_rows([[each.get(name) for name in COLUMNS]])
+                output.print_rows([[question.get(name) for name in COLUMNS]])
         printed = set(questions)
         time.sleep(REFRESH_S)

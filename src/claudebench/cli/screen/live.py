@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 REFRESH_S = 1.0
 REPLY_TIMEOUT_S = 5.0
+# For each key: the page's name, and the function that reads the page.
 PAGES = {
     "s": ("sessions", read_sessions),
     "t": ("tasks", read_tasks),
@@ -70,23 +71,25 @@ def run(url: str, token_file: Path | None, *, json: bool) -> None:
 
 
 def _show_live(client: TerminalClient) -> None:
+    """Run the full-screen view until the user quits: read the selected page, draw it if it changed, handle keys."""
     from rich.console import Console
     from rich.live import Live
 
     console = Console(markup=False, highlight=False, emoji=False)
-    key = "s"
-    shown = None
+    page_key = "s"
+    drawn_frame = None
     prompt = QuestionPrompt(client)
     with read_keys() as wait_for_keys, Live(console=console, screen=True, auto_refresh=False) as live:
         while True:
-            page = _read_page(client, key, prompt)
+            page = _read_page(client, page_key, prompt)
             if prompt.must_ring:
                 console.bell()
-            halt = HALT if prompt.identity.has_right("answer") else ""
-            current = key, page, lines_above(page, prompt, console), console.size
-            if current != shown:
-                live.update(_render(*current[:3], console, halt), refresh=True)
-                shown = current
+            halt_key = HALT if prompt.identity.has_right("answer") else ""
+            above = lines_above(page, prompt, console)
+            frame = (page_key, page, above, console.size)
+            if frame != drawn_frame:
+                live.update(_render(page_key, page, above, console, halt_key), refresh=True)
+                drawn_frame = frame
             prompt.mark_shown()
             pressed = wait_for_keys(REFRESH_S)
             if prompt.press(pressed):
@@ -94,10 +97,12 @@ def _show_live(client: TerminalClient) -> None:
             pressed = pressed.lower()
             if QUIT in pressed:
                 return
-            if halt and pressed == halt:
+            if halt_key and pressed == halt_key:
                 whose = "all" if prompt.identity.role == "operator" else "your"
                 prompt.input = TextInput(f"Halt {whose} agents. What they read", partial(_halt, prompt))
-            key = next((each for each in reversed(pressed) if each in PAGES), key)
+            for key in pressed:
+                if key in PAGES:
+                    page_key = key
 
 
 def _halt(prompt: QuestionPrompt, reason: str) -> None:
@@ -105,14 +110,18 @@ def _halt(prompt: QuestionPrompt, reason: str) -> None:
 
 
 def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> ScreenPage:
+    """Refresh the questions and read the page for `key`. If the server is unavailable, return an error page."""
     try:
         prompt.refresh()
         alerts = read_alerts(client)
-        page = PAGES[key][1](client)
+        _, read_page = PAGES[key]
+        page = read_page(client)
         return replace(page, alerts=alerts + page.alerts)
     except (TimedOut, Unavailable) as error:
-        is_away = error.data.get("reason") == "server"
-        return ScreenPage((), [], [error.message, *(START_SERVER if is_away else ())])
+        hints = [error.message]
+        if error.data.get("reason") == "server":
+            hints += START_SERVER
+        return ScreenPage(columns=(), rows=[], hints=hints)
 
 
 def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> list[tuple[str, str]]:
@@ -120,9 +129,15 @@ def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> l
     from rich.text import Text
 
     def wrap(texts: list[str], first_style: str, style: str = "") -> list[tuple[str, str]]:
-        lines = (Text(output.format_cell(each)).wrap(console, console.width - MARGIN) for each in [*texts, ""])
-        shown = [part.plain for each in lines for part in each or [Text()]]
-        return [(each, style if index else first_style) for index, each in enumerate(shown)] if texts else []
+        """Wrap a block of texts to the screen's width, and add a blank line. Return (line, style) pairs."""
+        if not texts:
+            return []
+        wrapped: list[str] = []
+        for text in [*texts, ""]:
+            parts = Text(output.format_cell(text)).wrap(console, console.width - MARGIN)
+            wrapped += [part.plain for part in parts] if parts else [""]
+        first, *rest = wrapped
+        return [(first, first_style), *((line, style) for line in rest)]
 
     lines = wrap(page.alerts, "bold red", "bold red") + wrap(prompt.result.splitlines(), "")
     texts = [*prompt.describe_question(), ""] if prompt.questions else []
@@ -132,8 +147,10 @@ def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> l
     return lines + (question if prompt.is_visible else wrap(TOO_LONG, "bold yellow"))
 
 
-def _render(key: str, page: ScreenPage, above: list[tuple[str, str]], console: Console, halt: str) -> RenderableType:
-    """Return all lines, with the keys in the last one. Rows and texts that do not fit are cut."""
+def _render(
+    page_key: str, page: ScreenPage, above: list[tuple[str, str]], console: Console, halt_key: str
+) -> RenderableType:
+    """Lay out the screen: the lines above, the page's table, its hints and the keys. What does not fit is cut."""
     from rich.console import Group
     from rich.padding import Padding
     from rich.table import Table
@@ -142,22 +159,27 @@ def _render(key: str, page: ScreenPage, above: list[tuple[str, str]], console: C
     def line(text: str, style: str = "") -> Text:
         return Text(output.format_cell(text), style, no_wrap=True, overflow="ellipsis")
 
-    hints = [*map(line, ["", *page.hints] if page.rows and page.hints else page.hints)]
+    hints = [line(hint) for hint in page.hints]
+    if page.rows and hints:
+        hints.insert(0, line(""))
     if len(above) + len(hints) + ROWS_MIN > console.height and above:
         hints = []  # what waits for the user is more urgent
-    rows_max = max(console.height - len(above) - len(hints) - 3, 1)
+    footer_rows = 3  # "N more", a blank line and the keys
+    rows_max = max(console.height - len(above) - len(hints) - footer_rows, 1)
     cells = [[output.format_cell(cell) for cell in row] for row in page.rows[:rows_max]]
     table = Table.grid(padding=(0, 2, 0, 0))
     for row in cells:
         table.add_row(*(line(cell, _style(index, cell)) for index, cell in enumerate(row)))
-    tables = [table] if cells else []
-    more = [line(f"{len(page.rows) - rows_max} more")] if len(page.rows) > rows_max else []
-    keys = Text("  ", no_wrap=True).join(
-        Text(f"{each} {name}", "bold" if each == key else "dim")
-        for each, name in (*KEY_NAMES, (halt, "halt"), (QUIT, "quit"))
-        if each
-    )
-    return Padding(Group(*(line(*each) for each in above), *tables, *more, *hints, line(""), keys), (0, 0, 0, MARGIN))
+    key_names = [*KEY_NAMES, (halt_key, "halt"), (QUIT, "quit")]
+    key_labels = [Text(f"{key} {name}", "bold" if key == page_key else "dim") for key, name in key_names if key]
+
+    parts: list[RenderableType] = [line(text, style) for text, style in above]
+    if cells:
+        parts.append(table)
+    if len(page.rows) > rows_max:
+        parts.append(line(f"{len(page.rows) - rows_max} more"))
+    parts += [*hints, line(""), Text("  ", no_wrap=True).join(key_labels)]
+    return Padding(Group(*parts), (0, 0, 0, MARGIN))
 
 
 def _style(column: int, cell: str) -> str:

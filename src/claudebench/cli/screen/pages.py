@@ -66,65 +66,72 @@ class ScreenPage:
 
 
 def read_identity(client: TerminalClient) -> Identity:
-    """Return the rights of the person at the terminal, whose queries carry the token of their agents."""
+    """Return the role and member name of the user at the terminal."""
     from claudebench.identity import Identity
 
     member = client.call("member.get_own")["member"]
-    roles = {each["name"]: each["role"] for each in client.call("member.list")["members"]} if member else {}
+    # Queries are sent with the member's agent token, so the user's own role must come from the member list.
+    members = client.call("member.list")["members"] if member else []
+    roles = {entry["name"]: entry["role"] for entry in members}
     return Identity(roles.get(member, "operator"), member)
 
 
 def read_sessions(client: TerminalClient) -> ScreenPage:
-    """Return the page of the running sessions, without those of the user in a terminal that have no task."""
-    found = client.call("session.list", allWorkspaces=True)["sessions"]
-    running = (each for each in found if each["state"] != "ended")
-    sessions = [each for each in running if each["agent"] != person_name() or "task" in each]
+    """Return the page of running sessions. The user's own terminal sessions appear only while they hold a task."""
+    all_sessions = client.call("session.list", allWorkspaces=True)["sessions"]
+    running = (session for session in all_sessions if session["state"] != "ended")
+    sessions = [session for session in running if session["agent"] != person_name() or "task" in session]
     questions = client.call("approval.list", allWorkspaces=True)["questions"]
-    own = read_identity(client).member if questions else ""
-    asking = {(each["workspace"], each["instanceId"]) for each in questions if each.get("member", "") == own}
+    own_member = read_identity(client).member if questions else ""
+    own_questions = [question for question in questions if question.get("member", "") == own_member]
+    asking = {(question["workspace"], question["instanceId"]) for question in own_questions}
     names = short_names(client, sessions)
-    rows = [
-        _session_row(each, names[each["workspace"]], has_question=(each["workspace"], each["instanceId"]) in asking)
-        for each in sessions
-    ]
+    rows = []
+    for session in sessions:
+        has_question = (session["workspace"], session["instanceId"]) in asking
+        rows.append(_session_row(session, names[session["workspace"]], has_question=has_question))
     hints: list[str] = []
     if not sessions:
         hints += OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS
-    elif not any(each.get("task") for each in sessions):
+    elif not any(session.get("task") for session in sessions):
         hints += TASKS_WAIT if _read_open_tasks(client) else NO_TASKS
-    if not all(each["guarded"] for each in sessions):
+    if not all(session["guarded"] for session in sessions):
         hints += UNGUARDED
     return ScreenPage(("session", "workspace", "task", "activity"), rows, hints, _describe_deadlocks(sessions))
 
 
 def _describe_deadlocks(sessions: Iterable[dict[str, Any]]) -> list[str]:
-    """Return a line for each circle of sessions that wait for each other's files."""
-    return [
-        f"{join_names(sorted(each['holder'] for each in files))} wait for each other's files; unless "
-        f"{files[0]['holder']} hands its file over: "
-        f"claudebench agent lease release {shlex.quote(files[0]['absolutePath'])}"
-        for session in sessions
-        if (files := session.get("deadlock"))
-    ]
+    """Return a line for each cycle of sessions that wait for each other's files."""
+    lines = []
+    for session in sessions:
+        if files := session.get("deadlock"):
+            holders = join_names(sorted(file["holder"] for file in files))
+            first = files[0]
+            lines.append(
+                f"{holders} wait for each other's files; unless {first['holder']} hands its file over: "
+                f"claudebench agent lease release {shlex.quote(first['absolutePath'])}"
+            )
+    return lines
 
 
 def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool) -> tuple[str, ...]:
     task = session.get("task")
-    # Without hooks, its activity is unknown.
-    activity = (
-        f"{describe_activity(session)}, {format_duration(session['activeMs'])}" if session["guarded"] else NOT_GUARDED
-    )
+    if session["guarded"]:
+        activity = f"{describe_activity(session)}, {format_duration(session['activeMs'])}"
+    else:
+        activity = NOT_GUARDED  # without hooks, its activity is unknown
     if has_question:
         activity = f"{HAS_QUESTION}: {activity}"
     work = [_describe_task(session)] if task else []
-    work += [f"({session['plan']})"] if "plan" in session else []
+    if "plan" in session:
+        work.append(f"({session['plan']})")
     return name_agent(session), workspace, " ".join(work) or "-", activity
 
 
 def name_agent(session: dict[str, Any]) -> str:
-    """Return the name of a session, on a shared server with its person and machine."""
-    whose = " on ".join(session[each] for each in ("person", "machine") if each in session)
-    return f"{session['instanceId']} ({whose})" if whose else str(session["instanceId"])
+    """Return a session's name. On a shared server, add its user and machine: `claude-1 (ada on laptop)`."""
+    owner = " on ".join(session[key] for key in ("person", "machine") if key in session)
+    return f"{session['instanceId']} ({owner})" if owner else str(session["instanceId"])
 
 
 def describe_activity(session: dict[str, Any]) -> str:
@@ -140,7 +147,7 @@ def read_tasks(client: TerminalClient) -> ScreenPage:
     tasks = _read_open_tasks(client)
     names = short_names(client, tasks)
     rows = [
-        (each["id"], names[each["workspace"]], each["text"], each.get("assignedTo") or _state(each)) for each in tasks
+        (task["id"], names[task["workspace"]], task["text"], task.get("assignedTo") or _state(task)) for task in tasks
     ]
     return ScreenPage(("task", "workspace", "text", "assigned to"), rows, [] if rows else [*NO_TASKS])
 
@@ -154,13 +161,13 @@ def read_files(client: TerminalClient) -> ScreenPage:
     names = short_names(client, leases)
     rows = [
         (
-            each["path"],
-            names[each["workspace"]],
-            each["instanceId"],
-            _describe_task(each),
-            format_duration(each["sinceMs"]),
+            lease["path"],
+            names[lease["workspace"]],
+            lease["instanceId"],
+            _describe_task(lease),
+            format_duration(lease["sinceMs"]),
         )
-        for each in leases
+        for lease in leases
     ]
     return ScreenPage(
         ("file", "workspace", "held by", "task", "since"), rows, FILES.split("\n") if rows else [NO_FILES]
@@ -171,27 +178,27 @@ def read_denied(client: TerminalClient) -> ScreenPage:
     calls = client.call("session.list_denied")["calls"]
     names = short_names(client, calls)
     rows = [
-        (each["instanceId"], names[each["workspace"]], f"{format_duration(each['agoMs'])} ago", each["call"])
-        for each in calls
+        (call["instanceId"], names[call["workspace"]], f"{format_duration(call['agoMs'])} ago", call["call"])
+        for call in calls
     ]
     return ScreenPage(("session", "workspace", "time", "call"), rows, [EXPLAIN] if rows else [NONE_DENIED])
 
 
 def _read_open_tasks(client: TerminalClient) -> list[dict[str, Any]]:
-    """Return the tasks in progress and those that wait, of the workspaces that changed last."""
-    found = []
+    """Return the open tasks of the most recently changed workspaces: first those in progress, then pending ones."""
+    tasks = []
     for workspace in client.call("workspace.list")["workspaces"][:WORKSPACES_READ]:
         client.select_workspace(workspace)
         for status in ("in_progress", "pending"):
             page = client.call("task.list", status=status, limit=TASKS_READ, orderBy="priority")
-            found += [{"workspace": workspace, **each} for each in page["tasks"]]
-    return sorted(found, key=lambda each: each["status"] != "in_progress")
+            tasks += [{"workspace": workspace, **task} for task in page["tasks"]]
+    return sorted(tasks, key=lambda task: task["status"] != "in_progress")
 
 
-def short_names(client: TerminalClient, items: Sequence[dict[str, Any]]) -> dict[str, str]:
-    """Return for the workspace of each item the shortest name that `--workspace` accepts."""
-    others = client.call("workspace.list")["workspaces"] if items else ()
-    return shorten_workspaces((*others, *(each["workspace"] for each in items)))
+def short_names(client: TerminalClient, records: Sequence[dict[str, Any]]) -> dict[str, str]:
+    """Map the workspace of each record, such as a session or task, to the shortest name that `--workspace` accepts."""
+    known_workspaces = client.call("workspace.list")["workspaces"] if records else ()
+    return shorten_workspaces((*known_workspaces, *(record["workspace"] for record in records)))
 
 
 def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
@@ -200,26 +207,38 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 
 
 def read_alerts(client: TerminalClient) -> list[str]:
-    """Return one line about a loss, each halt and paused worker, the first questions and destructive calls."""
-    found = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
-    own = read_identity(client).member if found["asking"] else ""
-    pauses = (f"{each['instanceId']}: {each['reason']}; to try now: claudebench resume" for each in found["pauses"])
-    questions = (
-        f"{each['id']} has used up its budget; to go on: claudebench budget raise {each['id']}"
-        f" --workspace {each['workspace']}"
-        if each["question"]["kind"] == "budget"
-        else f"{each['id']} asks you: {shorten(each['question']['text'], QUESTION_CHARACTERS, placeholder=' …')}; "
-        f"to answer: claudebench task answer {each['id']} TEXT --workspace {each['workspace']}"
-        for each in found["asking"][:QUESTIONS_SHOWN]
-        if each.get("member", "") == own
+    """Return the alert lines: data loss, destructive calls, halts, paused workers, and tasks with a question."""
+    problems = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
+    own_member = read_identity(client).member if problems["asking"] else ""
+    asking_tasks = [task for task in problems["asking"][:QUESTIONS_SHOWN] if task.get("member", "") == own_member]
+    alerts = []
+    if loss := problems.get("loss"):
+        alerts.append(loss)
+    alerts += map(_describe_destruction, problems.get("destroyed", [])[:QUESTIONS_SHOWN])
+    alerts += map(describe_halt, client.call("agent.list_halts")["halts"])
+    alerts += map(_describe_pause, problems["pauses"])
+    alerts += map(_describe_task_question, asking_tasks)
+    return alerts
+
+
+def _describe_destruction(destruction: dict[str, Any]) -> str:
+    return (
+        f"{destruction['instanceId']} destroyed {destruction['what']} {format_duration(destruction['ageMs'])} ago; "
+        f"to undo it: claudebench undo {destruction['call']}; to dismiss it: claudebench open"
     )
-    destroyed = (
-        f"{each['instanceId']} destroyed {each['what']} {format_duration(each['ageMs'])} ago; "
-        f"to undo it: claudebench undo {each['call']}; to dismiss it: claudebench open"
-        for each in found.get("destroyed", [])[:QUESTIONS_SHOWN]
-    )
-    halts = map(describe_halt, client.call("agent.list_halts")["halts"])
-    return [*filter(None, [found.get("loss")]), *destroyed, *halts, *pauses, *questions]
+
+
+def _describe_pause(pause: dict[str, Any]) -> str:
+    return f"{pause['instanceId']}: {pause['reason']}; to try now: claudebench resume"
+
+
+def _describe_task_question(task: dict[str, Any]) -> str:
+    task_id = task["id"]
+    option = f"--workspace {task['workspace']}"
+    if task["question"]["kind"] == "budget":
+        return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
+    text = shorten(task["question"]["text"], QUESTION_CHARACTERS, placeholder=" …")
+    return f"{task_id} asks you: {text}; to answer: claudebench task answer {task_id} TEXT {option}"
 
 
 def describe_halt(halt: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""The open questions of all agents, and the one that the next key answers.
+"""The prompt that shows agents' open approval questions, and answers the first one with a key press.
 
 `claudebench` shows it above its pages, and `claudebench approval watch` below the questions that were answered.
 """
@@ -25,61 +25,86 @@ if TYPE_CHECKING:
 
 SCOPES = ("once", "session", "always")
 ANSWER_AFTER_S = 0.5
-"""A key that was meant for the previous question must not answer this one. Browsers delay their dialogs in this way."""
+"""How long a new question ignores keys, so that a key meant for the previous question does not answer it."""
 RESULT_SHOWN_S = 10.0
 LATER = "l"
 CALL_SHOWN = 60  # characters of an answered call
 
 
 class QuestionPrompt:
-    """The questions in the order in which they are shown. `result` describes the last answer, or why it failed."""
+    """A queue of approval questions, of which the user answers the first with a key press."""
 
     def __init__(self, client: TerminalClient) -> None:
         """Create a prompt for the questions of all workspaces."""
-        self.result = ""
+        self.result = ""  # describes the last answer, or why it failed
         self.questions: list[dict[str, Any]] = []
-        self.input: TextInput | None = None  # while the user types
-        self.is_visible = True  # the whole first question
-        self.must_ring = False  # because another question has waited too long
-        self._rings = load().notify == "on"
-        self._due: set[tuple[str, str]] = set()
+        self.input: TextInput | None = None  # set while the user types
+        self.is_visible = True  # whether the whole first question fits on the screen
+        self.must_ring = False  # whether another question has become overdue since the last refresh
+        self._is_bell_on = load().notify == "on"
+        self._overdue_keys: set[tuple[str, str]] = set()
         self._client = client
         self.identity = OPERATOR  # until the server has replied
-        self._scope = 0
-        self._shown_s = inf
-        self._result_s = 0.0
+        self._scope_index = 0
+        self._shown_s = inf  # when the first question appeared on the screen
+        self._result_s = 0.0  # when `result` was set
 
     def refresh(self) -> None:
-        """Read the questions that the user may answer, their own first. The one that the user reads stays in place.
+        """Reload the questions that the user may answer, and decide whether to ring the terminal's bell.
 
         Raises:
             ClaudeBenchError: the server cannot be reached.
         """
         try:
             listed = self._client.call("approval.list", allWorkspaces=True)["questions"]
-            who = self.identity = read_identity(self._client) if self.identity is OPERATOR else self.identity
+            if self.identity is OPERATOR:
+                self.identity = read_identity(self._client)
         except ClaudeBenchError:
             self.questions = self.questions[:1] if self.input else []  # nobody can answer them now
             raise
-        listed = [each for each in listed if who.has_right("answer") and who.may_change(each.get("member", ""))]
-        others = {question_key(each) for each in listed if each.get("member", "") != who.member}
-        found = {question_key(each): each for each in listed}
-        questions = [found.pop(question_key(each), None) for each in self.questions]
-        if self.input and questions:  # its text must not become the answer to the next question
-            questions[0] = questions[0] or self.questions[0]
+        answerable = [question for question in listed if self._may_answer(question)]
         if monotonic() - self._result_s > RESULT_SHOWN_S:
             self.result = ""
-        if questions and not questions[0]:
-            self._report(f"No longer waits for an answer: {_shorten(self.questions[0])}")
-        read = [each for each in questions[:1] if each]
-        later = [each for each in (*questions[1:], *found.values()) if each]
-        self._show(read + sorted(later, key=lambda each: question_key(each) in others))
-        due = {question_key(each) for each in listed if each["ageMs"] >= NOTIFY_AFTER_MS} - others
-        self.must_ring = self._rings and bool(due - self._due)
-        self._due = due
+        self._merge_questions(answerable)
+        overdue_keys = {
+            question_key(question)
+            for question in answerable
+            if question["ageMs"] >= NOTIFY_AFTER_MS and not self._is_from_other_member(question)
+        }
+        self.must_ring = self._is_bell_on and bool(overdue_keys - self._overdue_keys)
+        self._overdue_keys = overdue_keys
+
+    def _may_answer(self, question: dict[str, Any]) -> bool:
+        return self.identity.has_right("answer") and self.identity.may_change(question.get("member", ""))
+
+    def _is_from_other_member(self, question: dict[str, Any]) -> bool:
+        member: str = question.get("member", "")
+        return member != self.identity.member
+
+    def _merge_questions(self, open_questions: list[dict[str, Any]]) -> None:
+        """Update the queue to the questions that are open now.
+
+        The question on the screen stays first. The user's own questions follow, and then those of other members.
+        Within each of these two groups, known questions keep their order and new ones go to the end.
+        """
+        unplaced = {question_key(question): question for question in open_questions}
+        current = None
+        if self.questions:
+            current = unplaced.pop(question_key(self.questions[0]), None)
+            if not current and self.input:  # keep it, or the text being typed would answer the next question
+                current = self.questions[0]
+            if not current:
+                self._report(f"No longer waits for an answer: {_shorten(self.questions[0])}")
+        known_keys = [question_key(question) for question in self.questions[1:]]
+        queue = [unplaced.pop(key) for key in known_keys if key in unplaced]
+        queue += unplaced.values()
+        queue.sort(key=self._is_from_other_member)
+        if current:
+            queue.insert(0, current)
+        self._set_questions(queue)
 
     def mark_shown(self) -> None:
-        """Call this whenever the terminal has been updated. The first question can be answered half a second later."""
+        """Record that the screen was drawn. A question can be answered `ANSWER_AFTER_S` after it first appears."""
         self._shown_s = min(self._shown_s, monotonic())
 
     def press(self, keys: str) -> bool:
@@ -88,32 +113,34 @@ class QuestionPrompt:
             if not self.input.press(keys):
                 self.input = None
             return True
-        key = "".join(set(keys.lower()))  # a key that is pressed again while the server is slow is one key
+        key = "".join(set(keys.lower()))  # "yyy", typed while the server was slow, counts as one "y"
         if not self.questions or key not in KEYS:  # pasted text, or another key
             return False
         if not self.is_visible and key != LATER:
             return False
         if monotonic() - self._shown_s >= ANSWER_AFTER_S:
-            KEYS[key][1](self)
+            _, action = KEYS[key]
+            action(self)
         return True
 
     def describe_question(self, index: int = 0) -> list[str]:
-        """Return who waits, the call, what it would do, and the rule."""
+        """Return the lines that describe a question: the waiting agent, its call, the call's effect, and the rule."""
         question = self.questions[index]
         count = f" ({index + 1} of {len(self.questions)})" if len(self.questions) > 1 else ""
         asks = f"{question['instanceId']} in {question['repository']} asks for your approval"
-        call = [f"  {each}" for each in question["call"].split("\n")]
+        call = [f"  {line}" for line in question["call"].split("\n")]
         rule = ", because ".join(filter(None, (question.get("ruleId"), question.get("because"))))
-        notes = question["reason"], rule and f"Rule: {rule}", question.get("allowAlso")
+        rule_line = f"Rule: {rule}" if rule else ""
+        notes = (question["reason"], rule_line, question.get("allowAlso"))
         return [f"{asks}, {format_duration(question['ageMs'])}{count}:", *call, *filter(None, notes)]
 
     def describe_answer(self) -> list[str]:
-        """Return what an answer will cover and the keys, or the text that the user types."""
+        """Return the lines below the question: the answer's scope and the keys, or the text that is being typed."""
         if self.input:
             return [f"{self.input.label}: {self.input.text}_", "Enter sends it, Esc cancels"]
         if not self.questions:
             return []
-        scope = SCOPES[self._scope]
+        scope = SCOPES[self._scope_index]
         period = "For the rest of this session" if scope == "session" else "From now on"
         covered = [] if scope == "once" else [f"{period}, your answer covers {self.questions[0]['covers'][scope]}."]
         return [*covered, "  ".join(f"{key} {name}" for key, (name, _) in KEYS.items())]
@@ -128,27 +155,27 @@ class QuestionPrompt:
         self.input = TextInput("Reason for the agent", partial(self._answer, "deny"))
 
     def change_scope(self) -> None:
-        self._scope = (self._scope + 1) % len(SCOPES)
+        self._scope_index = (self._scope_index + 1) % len(SCOPES)
 
     def show_next(self) -> None:
-        self._show([*self.questions[1:], self.questions[0]])
+        """Move the first question to the end of the queue."""
+        self._set_questions([*self.questions[1:], self.questions[0]])
 
     def _answer(self, decision: str, reason: str = "") -> None:
+        """Send the decision on the first question. If the server accepts it, show the next question."""
         question = self.questions[0]
-        scope = SCOPES[self._scope]
+        scope = SCOPES[self._scope_index]
         self._client.select_workspace(question["workspace"])
         answer = self.run("approval.answer", id=question["id"], decision=decision, scope=scope, reason=reason)
         if answer is None:
             return
         self._report(f"{'Allowed' if decision == 'allow' else 'Denied'}: {_shorten(question)}")
-        if kept := answer.get("remembered"):
-            self.result += (
-                f"\nThis covers {kept['covers']}.\nTo take it back: claudebench guard rules revoke {kept['id']}"
-            )
-        self._show(self.questions[1:])
+        if rule := answer.get("remembered"):
+            self.result += f"\nThis covers {rule['covers']}.\nTo undo this: claudebench guard rules revoke {rule['id']}"
+        self._set_questions(self.questions[1:])
 
     def run(self, method: str, **params: Any) -> dict[str, Any] | None:
-        """Return the reply to a command, or None after an error, which is then the `result`."""
+        """Call a command and return its reply. After an error, put the message in `result` and return None."""
         try:
             reply: dict[str, Any] = self._client.call(method, **params)
         except ClaudeBenchError as error:
@@ -157,16 +184,20 @@ class QuestionPrompt:
         return reply
 
     def _report(self, result: str) -> None:
-        self.result, self._result_s = result, monotonic()
+        self.result = result
+        self._result_s = monotonic()
 
-    def _show(self, questions: list[dict[str, Any]]) -> None:
-        """Replace the questions. Another first question starts with the default answer."""
-        if list(map(question_key, questions[:1])) != list(map(question_key, self.questions[:1])):
-            self._scope = 0
+    def _set_questions(self, questions: list[dict[str, Any]]) -> None:
+        """Replace the queue. If the first question changes, reset the scope and the delay before it takes keys."""
+        old_first = question_key(self.questions[0]) if self.questions else None
+        new_first = question_key(questions[0]) if questions else None
+        if new_first != old_first:
+            self._scope_index = 0
             self._shown_s = inf
         self.questions = questions
 
 
+# For each key: its label on the screen, and its action.
 KEYS: dict[str, tuple[str, Callable[[QuestionPrompt], None]]] = {
     "y": ("allow", QuestionPrompt.allow),
     "n": ("deny", QuestionPrompt.deny),
@@ -181,5 +212,6 @@ def question_key(question: dict[str, Any]) -> tuple[str, str]:
 
 
 def _shorten(question: dict[str, Any]) -> str:
+    """Return the start of the first line of a question's call."""
     line, *more = question["call"].splitlines() or [""]
     return f"{line[:CALL_SHOWN]}..." if more or len(line) > CALL_SHOWN else line

@@ -19,7 +19,7 @@ ENTER = "\r\n"
 ESCAPE = "\x1b"
 ERASE = "\x7f\b"
 TEXT_MAX = 1000
-SPECIAL_CHARACTERS = 6  # index in the settings of a terminal
+SPECIAL_CHARACTERS = 6  # index of the control characters in the list that `termios.tcgetattr` returns
 
 
 class TextInput:
@@ -47,35 +47,40 @@ class TextInput:
 
 @contextmanager
 def read_keys() -> Iterator[Callable[[float], str]]:
-    """Return a function that waits for keys or a new size of the terminal, and returns the keys.
+    """Put the terminal into single-key mode, and yield a function that waits for keys and returns them.
 
-    It returns nothing for keys without a character, such as the arrows, and `q` when the terminal was closed.
+    The function returns '' after its timeout, on a resize, and for keys without a character, such as the arrows.
+    It returns `q` when the terminal was closed.
     """
     terminal = sys.stdin.fileno()
     saved = termios.tcgetattr(terminal)
-    resized, wakes = os.pipe()
-    os.set_blocking(wakes, False)
+    # Python writes to this pipe when a signal arrives, so a resize (SIGWINCH) ends the `select` below.
+    wakeup_reader, wakeup_writer = os.pipe()
+    os.set_blocking(wakeup_writer, False)
     with ExitStack() as stack:
-        for fd in (resized, wakes):
+        for fd in (wakeup_reader, wakeup_writer):
             stack.callback(os.close, fd)
-        stack.callback(signal.set_wakeup_fd, signal.set_wakeup_fd(wakes, warn_on_full_buffer=False))
-        stack.callback(signal.signal, signal.SIGWINCH, signal.signal(signal.SIGWINCH, lambda *_: None))
+        previous_wakeup_fd = signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
+        stack.callback(signal.set_wakeup_fd, previous_wakeup_fd)
+        previous_handler = signal.signal(signal.SIGWINCH, lambda *_: None)
+        stack.callback(signal.signal, signal.SIGWINCH, previous_handler)
         stack.callback(termios.tcsetattr, terminal, termios.TCSADRAIN, saved)
         tty.setcbreak(terminal)
         settings = termios.tcgetattr(terminal)
-        # Ctrl-Z would leave the shell on this screen.
+        # Disable Ctrl-Z, which would return to the shell without restoring the screen.
         settings[SPECIAL_CHARACTERS][termios.VSUSP] = bytes([os.fpathconf(terminal, "PC_VDISABLE")])
         termios.tcsetattr(terminal, termios.TCSADRAIN, settings)
 
         def wait(timeout_s: float) -> str:
-            ready, _, _ = select.select([terminal, resized], [], [], timeout_s)
-            if resized in ready:
-                os.read(resized, 1024)
+            ready, _, _ = select.select([terminal, wakeup_reader], [], [], timeout_s)
+            if wakeup_reader in ready:
+                os.read(wakeup_reader, 1024)
             if terminal not in ready:
                 return ""
             keys = os.read(terminal, 1024).decode(errors="replace")
             if not keys:
                 return QUIT
-            return "" if keys.startswith(ESCAPE) and keys != ESCAPE else keys
+            is_escape_sequence = keys.startswith(ESCAPE) and keys != ESCAPE
+            return "" if is_escape_sequence else keys
 
         yield wait

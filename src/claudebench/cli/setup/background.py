@@ -7,7 +7,7 @@ import re
 import signal
 import time
 from contextlib import contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
 
 import click
 from click.exceptions import Exit
@@ -31,12 +31,13 @@ if TYPE_CHECKING:
     from claudebench.core.store.datadir import LockHolder
     from claudebench.settings import Settings
 
-NOT_REMEMBERED = frozenset({"data_dir", "adopt_record", "workspace"})  # as variables; the last is set per repository
+# Settings whose environment variables are not saved for later starts. The workspace differs between repositories.
+NOT_REMEMBERED = frozenset({"data_dir", "adopt_record", "workspace"})
 KEPT_VARIABLES = re.compile(
     r"HOME|PATH|USER|LOGNAME|LANG|TZ|TMPDIR|PYTHONPATH|(WAYLAND_)?DISPLAY|DBUS_SESSION_BUS_ADDRESS|CLAUDE_CONFIG_DIR"
     r"|CODEX_HOME|(LC|XDG|OTEL|SSL_CERT)_\w+|(?i:\w+_proxy)"
 )
-"""What an automatic start has of the environment of the last start by a person."""
+"""The environment variables that an automatic start inherits from the user's last manual start."""
 ELSEWHERE = "started with an external store or another --data-dir"
 GUARDED_HINT = "; the agents that it guards can only read until you run: claudebench up --detach"
 STOP_WITHIN_S = 30.0
@@ -52,14 +53,34 @@ class Started(NamedTuple):
     is_new: bool
 
 
+class StartSettings(TypedDict):
+    """The settings that are saved in the data directory, so that later starts can reuse them."""
+
+    options: dict[str, str]
+    variables: dict[str, str]  # `CLAUDEBENCH_*`
+    environment: dict[str, str]  # `KEPT_VARIABLES`
+
+
+class LocalServerStatus(TypedDict):
+    """The server's state, as `status --json` prints it. A stopped server has only the required keys."""
+
+    running: bool
+    url: NotRequired[str | None]
+    version: NotRequired[str | None]
+    pid: NotRequired[int | None]
+    processes: NotRequired[int | None]
+    dataDir: str | None
+    log: NotRequired[str | None]
+
+
 def start(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
-    """Start the server of a data directory unless it is running, and return when it is ready.
+    """Start a data directory's server unless it is running, and return when it is ready.
 
     From then on it starts automatically. `options` are settings by name, with absolute paths. They are added to the
     remembered ones, and an empty value removes one. The same applies to the `CLAUDEBENCH_*` variables.
 
     Raises:
-        Exit: it did not start. It has printed the reason.
+        Exit: the server did not start. It has printed the reason.
     """
     DataDir(data_dir).create()
     with ServerStarter(data_dir).lock():
@@ -70,60 +91,82 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
     """Like `start`, for a caller that holds `ServerStarter.lock`."""
     directory = DataDir(data_dir)
     starter = ServerStarter(directory.path)
-    former = starter.read(REMEMBERED)
+    remembered = starter.read(REMEMBERED)
     if holder := _wait_for_url(directory):
-        if options is not None and not former:  # `up --detach`, which an agent may run with any variables
-            return Started(str(holder.url), is_new=False)
         url = str(holder.url)
-        kept = former or recall(data_dir, {})
+        if remembered:
+            settings = cast("StartSettings", remembered)
+        elif options is None:
+            settings = _merge_start_settings(data_dir, {})
+        else:  # `up --detach`: save nothing, because an agent may have run it with any variables
+            return Started(url, is_new=False)
     else:
-        kept = recall(data_dir, options or {})
-        environment = {**os.environ, **kept["variables"]}
-        has_any_port = kept["options"].get("port", environment.get("CLAUDEBENCH_PORT")) == "0"
-        port = {"port": former["url"].rpartition(":")[2]} if former and has_any_port else {}  # the agents use it
-        url, process = starter.launch(kept["options"] | port, environment)
+        settings = _merge_start_settings(data_dir, options or {})
+        environment = {**os.environ, **settings["variables"]}
+        launch_options = dict(settings["options"])
+        wants_any_port = launch_options.get("port", environment.get("CLAUDEBENCH_PORT")) == "0"
+        if remembered and wants_any_port:  # keep the previous port, which is in the agents' settings
+            _, _, previous_port = remembered["url"].rpartition(":")
+            launch_options["port"] = previous_port
+        url, process = starter.launch(launch_options, environment)
         if not url:
             code = process.wait()
-            if (build := read_last_build(data_dir)) not in {"", running_build()}:
-                output.print_note(f"to go back, install the former version ({build}) again and run: {RESTART}")
+            last_build = read_last_build(data_dir)
+            if last_build not in {"", running_build()}:
+                output.print_note(f"to go back, install the former version ({last_build}) again and run: {RESTART}")
             raise Exit(code)
-    if directory.find_holder():  # a server with an external store locks nothing, so nobody would notice its end
-        starter.write(REMEMBERED, {**kept, "url": url, "automatic": True})
+    # Automatic starts rely on the directory's lock to detect a stopped server. One with an external store has no lock.
+    if directory.find_holder():
+        starter.write(REMEMBERED, {**settings, "url": url, "automatic": True})
         starter.set_state()
     return Started(url, is_new=not holder)
 
 
-def recall(data_dir: Path, options: Mapping[str, str]) -> dict[str, Any]:
-    """Return what a start remembers: the former options and variables, updated with the present ones."""
-    former = ServerStarter(data_dir).read(REMEMBERED)
-    names = {f"{PREFIX}{name.upper()}": name for name in FIELDS.keys() - NOT_REMEMBERED}
-    variables = {each: absolute(name, os.environ[each]) for each, name in names.items() if each in os.environ}
-    return {
-        "options": {name: value for name, value in {**former.get("options", {}), **options}.items() if value},
-        "variables": {name: value for name, value in {**former.get("variables", {}), **variables}.items() if value},
-        "environment": {name: value for name, value in os.environ.items() if KEPT_VARIABLES.fullmatch(name)},
-    }
+def _merge_start_settings(data_dir: Path, options: Mapping[str, str]) -> StartSettings:
+    """Return the saved options and variables, updated with the current ones. An empty value removes an entry."""
+    remembered = ServerStarter(data_dir).read(REMEMBERED)
+    all_options = {**remembered.get("options", {}), **options}
+    variables = dict(remembered.get("variables", {}))
+    for setting in FIELDS.keys() - NOT_REMEMBERED:
+        variable = f"{PREFIX}{setting.upper()}"
+        if variable in os.environ:
+            variables[variable] = absolute(setting, os.environ[variable])
+    return StartSettings(
+        options={name: value for name, value in all_options.items() if value},
+        variables={name: value for name, value in variables.items() if value},
+        environment={name: value for name, value in os.environ.items() if KEPT_VARIABLES.fullmatch(name)},
+    )
 
 
 def load_remembered() -> tuple[Settings, dict[str, str]]:
-    """Return the settings of the next start in the background, and the source of each."""
-    kept = ServerStarter(load().data_dir).read(REMEMBERED)
-    variables = {each: value for each, value in kept.get("variables", {}).items() if each not in os.environ}
-    values = {each.removeprefix(PREFIX).lower(): value for each, value in variables.items()} | kept.get("options", {})
-    return load(**values), {name: "up --detach" if name in values else source for name, source in sources().items()}
+    """Return the settings that the next background start will use, and the source of each setting."""
+    remembered = ServerStarter(load().data_dir).read(REMEMBERED)
+    values = {}
+    for variable, value in remembered.get("variables", {}).items():
+        if variable not in os.environ:  # the current environment overrides a saved variable
+            values[variable.removeprefix(PREFIX).lower()] = value
+    values |= remembered.get("options", {})
+    settings = load(**values)
+    setting_sources = {name: "up --detach" if name in values else source for name, source in sources().items()}
+    return settings, setting_sources
 
 
 def start_detached(data_dir: Path, options: Mapping[str, str], *, json: bool) -> None:
-    """Do the work of `up --detach`."""
+    """Start the server for `up --detach`, and print its URL and the options that later starts will reuse."""
     started = start(data_dir, options)
     if json:
         output.print_json({"ready": True, "url": started.url, "started": started.is_new})
     else:
         output.print_text(f"{'ready' if started.is_new else 'already running'} at {started.url}")
-    kept = ServerStarter(data_dir).read(REMEMBERED)
-    if not started.is_new and any(kept.get("options", {}).get(name, "") != value for name, value in options.items()):
+    remembered = ServerStarter(data_dir).read(REMEMBERED)
+    saved_options = remembered.get("options", {})
+    options_differ = any(saved_options.get(name, "") != value for name, value in options.items())
+    if not started.is_new and options_differ:
         output.print_note("its options are unchanged; to use others, run this first: claudebench stop")
-    elif names := [*(f"--{name.replace('_', '-')}" for name in kept.get("options", ())), *kept.get("variables", ())]:
+        return
+    names = [f"--{name.replace('_', '-')}" for name in saved_options]
+    names += remembered.get("variables", ())
+    if names:
         output.print_note(f"remembered for each start: {', '.join(names)}; an empty value removes one")
 
 
@@ -134,37 +177,53 @@ def status(data_dir: str | None, json: bool) -> int:
     """Show the server on this machine. Exits with 3 if none is running."""
     path = load(data_dir=data_dir).data_dir
     holder = DataDir(path).find_holder()
-    # A server with an external store locks no directory, but it has the port of the settings.
-    other = _find_other() if data_dir is None and not holder else None
-    facts = _facts(holder, path) if holder else other or {"running": False, "dataDir": str(path)}
-    attention = _read_attention(facts["url"]) if facts.get("url") else {}
+    # A server with an external store locks no directory, but it listens on the configured port.
+    other_server = _find_other_server() if data_dir is None and not holder else None
+    if holder:
+        server = _read_status(holder, path)
+    elif other_server:
+        server = other_server
+    else:
+        server = LocalServerStatus(running=False, dataDir=str(path))
+    url = server.get("url")
+    attention = _read_attention(url) if url else {}
     watching = _describe_watching()
     if json:
-        output.print_json(facts | attention | ({"guard": watching} if watching else {}))
-    elif other:
-        refusal = "" if other["version"] else "; it refuses your token, so ask its operator for a new one"
-        origin = f"a shared server that you have joined{refusal}" if find_membership() else ELSEWHERE
-        output.print_text(f"running at {other['url']} · version {other['version'] or 'unknown'} · {origin}")
-    elif holder:
-        several = f", the main one of {holder.processes}" if holder.processes > 1 else ""
-        output.print_text(
-            f"running at {facts['url'] or 'an unknown address'} · version {facts['version'] or 'unknown'} · "
-            f"process {facts['pid']}{several} · log {facts['log']}"
-        )
-    elif joined := find_membership():
-        output.print_text(f"the shared server {joined.url} does not answer; see: claudebench doctor")
+        document = {**server, **attention}
+        if watching:
+            document["guard"] = watching
+        output.print_json(document)
     else:
-        output.print_text("not running; start it with: claudebench up --detach")
-    if "loss" in attention and not json:
-        output.print_text(attention["loss"])
-    if attention and not json:
-        _print_attention(attention["halts"], attention["questions"])
-    if watching and not json:
-        output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
-    return 0 if facts["running"] else errors.UNREACHABLE
+        output.print_text(_describe_server(server, holder))
+        if "loss" in attention:
+            output.print_text(attention["loss"])
+        if attention:
+            _print_attention(attention["halts"], attention["questions"])
+        if watching:
+            output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
+    return 0 if server["running"] else errors.UNREACHABLE
+
+
+def _describe_server(server: LocalServerStatus, holder: LockHolder | None) -> str:
+    """Return the first line of `claudebench status`. `holder` is the process that has locked the data directory."""
+    if holder:
+        several = f", the main one of {holder.processes}" if holder.processes > 1 else ""
+        return (
+            f"running at {server['url'] or 'an unknown address'} · version {server['version'] or 'unknown'} · "
+            f"process {server['pid']}{several} · log {server['log']}"
+        )
+    membership = find_membership()
+    if server["running"]:
+        refusal = "" if server["version"] else "; it refuses your token, so ask its operator for a new one"
+        origin = f"a shared server that you have joined{refusal}" if membership else ELSEWHERE
+        return f"running at {server['url']} · version {server['version'] or 'unknown'} · {origin}"
+    if membership:
+        return f"the shared server {membership.url} does not answer; see: claudebench doctor"
+    return "not running; start it with: claudebench up --detach"
 
 
 def _describe_watching() -> str:
+    """Describe the guard's watch mode, in which it does not enforce its rules. Return '' if that mode is off."""
     path = load().rules_file
     if not path.is_file() or b"watch" not in path.read_bytes():
         return ""  # loading the rules takes longer than all the rest
@@ -174,15 +233,18 @@ def _describe_watching() -> str:
 
 
 def _read_attention(url: str) -> dict[str, Any]:
-    """Return the halts, the questions that wait for the user, and a loss; nothing if the server does not reply."""
+    """Return what needs the user's attention: `halts`, `questions` and any `loss`. Return {} if a call fails."""
     from claudebench.cli.client import connect
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
-        found = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
-        return found | ({"loss": loss} if (loss := client.call("problem.list", limit=1).get("loss")) else {})
+        attention = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
+        loss = client.call("problem.list", limit=1).get("loss")
     except ClaudeBenchError:
         return {}
+    if loss:
+        attention["loss"] = loss
+    return attention
 
 
 def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]]) -> None:
@@ -199,8 +261,8 @@ def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]
         )
 
 
-def _find_other() -> dict[str, Any] | None:
-    """Describe the server at the port of the settings, which all commands use; return None without one."""
+def _find_other_server() -> LocalServerStatus | None:
+    """Return the status of whichever server replies at the URL that commands use by default, or None."""
     from claudebench.cli.client import connect
 
     client = connect(find_own_server(), timeout_s=ANSWER_WITHIN_S)  # without a URL, it would be started
@@ -212,11 +274,12 @@ def _find_other() -> dict[str, Any] | None:
         version = None
     except ClaudeBenchError:
         return None
-    unknown = dict.fromkeys(("pid", "processes", "dataDir", "log"))
-    return {"running": True, "url": client.url, "version": version} | unknown
+    return LocalServerStatus(
+        running=True, url=client.url, version=version, pid=None, processes=None, dataDir=None, log=None
+    )
 
 
-def _facts(holder: LockHolder, data_dir: Path) -> dict[str, Any]:
+def _read_status(holder: LockHolder, data_dir: Path) -> LocalServerStatus:
     log = data_dir / LOG_FILE
     return {
         "running": True,
@@ -247,23 +310,25 @@ def stop(data_dir: str | None, json: bool) -> None:
     path = load(data_dir=data_dir).data_dir
     starter = ServerStarter(path)
     starter.set_state(stopped=True)
-    holder = stop_server(path)  # before the lock, which a start that hangs would keep
+    was_running = stop_server(path)  # before taking the lock, which a hanging start would never release
     if starter.read(REMEMBERED):
         with starter.lock():  # a start may have been under way
             starter.set_state(stopped=True)
-            holder = stop_server(path) or holder
-    if not holder and (path / "store.lock").exists() and DataDir(path).is_store_running():
-        holder = _stop_orphan(path)
-    if not holder and data_dir is None:
+            if stop_server(path):
+                was_running = True
+    if not was_running and (path / "store.lock").exists() and DataDir(path).is_store_running():
+        was_running = _stop_orphan(path)
+    if not was_running and data_dir is None:
         refuse_other_server()
     if json:
-        output.print_json({"stopped": bool(holder)})
+        output.print_json({"stopped": was_running})
     else:
         hint = GUARDED_HINT if SettingsFiles(path / BACKUPS).has_backups() else ""
-        output.print_text(f"stopped{hint}" if holder else "not running")
+        output.print_text(f"stopped{hint}" if was_running else "not running")
 
 
 def _stop_orphan(data_dir: Path) -> bool:
+    """Stop a store that has outlived its server. Return whether there was one."""
     import asyncio
 
     from claudebench.backup.restore import stop_orphan
@@ -272,15 +337,21 @@ def _stop_orphan(data_dir: Path) -> bool:
 
 
 def refuse_other_server() -> None:
-    """Raise SettingsError if a server has the port of the settings. For a data directory that no server uses."""
-    if joined := find_membership():
-        raise SettingsError(f"you use the shared server {joined.url}; to leave it: claudebench uninstall")
-    if other := _find_other():
+    """Raise SettingsError if commands use a server that cannot be stopped from here, such as a shared one.
+
+    Call this only if no server holds the default data directory.
+    """
+    if membership := find_membership():
+        raise SettingsError(f"you use the shared server {membership.url}; to leave it: claudebench uninstall")
+    if other := _find_other_server():
         raise SettingsError(f"the server at {other['url']} was {ELSEWHERE}; stop it where you started it")
 
 
 def stop_server(data_dir: Path) -> bool:
-    """End the server of a directory; return whether there was one. Hold the start lock, or it starts again at once."""
+    """Stop a data directory's server, and return whether one was running.
+
+    The caller should hold the start lock, or an automatic start may bring the server back at once.
+    """
     directory = DataDir(data_dir)
     holder = directory.find_holder()
     if holder and holder.pid:
@@ -294,7 +365,10 @@ def stop_server(data_dir: Path) -> bool:
 
 @contextmanager
 def replacing_data(data_dir: Path) -> Iterator[None]:
-    """Start no server while a data directory is replaced. The new one has the same options, and waits for `up`."""
+    """Block server starts while a data directory is being replaced.
+
+    The new directory inherits the saved options, but its server does not start automatically until the next `up`.
+    """
     starter = ServerStarter(data_dir)
     remembered = starter.read(REMEMBERED)
     with starter.lock() if remembered else nullcontext():
@@ -304,18 +378,21 @@ def replacing_data(data_dir: Path) -> Iterator[None]:
 
 
 def _has_open(pid: int, file: Path) -> bool:
-    """Whether a process has a file open. In a container, the same process id means another process."""
+    """Return whether a process has a file open. This detects a process id that was recorded inside a container."""
     import psutil
 
     try:
-        return any(each.path == str(file) for each in psutil.Process(pid).open_files())
+        return any(open_file.path == str(file) for open_file in psutil.Process(pid).open_files())
     except psutil.Error:
         return False
 
 
 def _wait_until_stopped(directory: DataDir, pid: int) -> None:
     deadline = time.monotonic() + STOP_WITHIN_S
-    while (holder := directory.find_holder()) and holder.pid == pid:
+    while True:
+        holder = directory.find_holder()
+        if not holder or holder.pid != pid:
+            return
         if time.monotonic() > deadline:
             raise TimedOut(f"server {pid} has not stopped after {STOP_WITHIN_S:.0f} s; end it with: kill -9 {pid}")
         time.sleep(POLL_S)
@@ -324,8 +401,10 @@ def _wait_until_stopped(directory: DataDir, pid: int) -> None:
 def _wait_for_url(directory: DataDir) -> LockHolder | None:
     """Return the server that uses the directory, as soon as it is ready; None if there is none."""
     deadline = time.monotonic() + URL_WITHIN_S
-    while (holder := directory.find_holder()) and not holder.url:
+    while True:
+        holder = directory.find_holder()
+        if not holder or holder.url:
+            return holder
         if time.monotonic() > deadline:
             raise TimedOut(f"server {holder.pid} is starting, but is not ready after {URL_WITHIN_S:.0f} s")
         time.sleep(POLL_S)
-    return holder

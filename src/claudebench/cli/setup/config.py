@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from claudebench.cli import output
 from claudebench.cli.caller import current_workspace, default_workspace
@@ -13,6 +13,9 @@ from claudebench.cli.parsing.options import example, json_option
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+# One row of `config show`. This syntax is needed because `from` is a Python keyword.
+SettingRow = TypedDict("SettingRow", {"name": str, "value": Any, "from": str, "variable": str})
 
 app = create_group("config", "claudebench config show")
 
@@ -27,10 +30,11 @@ def show(json: bool) -> None:
     if json:
         output.print_json({"settings": rows})
         return
-    output.print_table(("setting", "value", "source", "variable"), (list(each.values()) for each in rows))
+    output.print_table(("setting", "value", "source", "variable"), (list(row.values()) for row in rows))
 
 
-def _setting_rows() -> Iterator[dict[str, Any]]:
+def _setting_rows() -> Iterator[SettingRow]:
+    """Yield the server's settings, and then the two that only clients use."""
     from claudebench.cli.setup.background import load_remembered
     from claudebench.client.address import find_own_server
     from claudebench.settings import DEFAULT, ENVIRONMENT, PREFIX
@@ -43,12 +47,12 @@ def _setting_rows() -> Iterator[dict[str, Any]]:
         yield _setting_row(name, configured or value, ENVIRONMENT if configured else DEFAULT, PREFIX)
 
 
-def _setting_row(name: str, value: Any, source: str, prefix: str) -> dict[str, Any]:
+def _setting_row(name: str, value: Any, source: str, prefix: str) -> SettingRow:
     return {"name": name, "value": value, "from": source, "variable": f"{prefix}{name.upper()}"}
 
 
 def _displayed_value(name: str, value: Any) -> Any:
-
+    """Return a setting's value in a form that can be printed, with secrets masked."""
     from claudebench.core.telemetry.secret_names import MASK, mask_url
     from claudebench.settings import SECRET_NAMES
 
@@ -64,7 +68,10 @@ def _displayed_value(name: str, value: Any) -> Any:
 def show_workspace(json: bool) -> None:
     """Print the workspace that commands in this directory use."""
     name = default_workspace()
-    output.print_json({"workspace": name}) if json else output.print_text(name)
+    if json:
+        output.print_json({"workspace": name})
+    else:
+        output.print_text(name)
 
 
 app.add_command(lazy("completion", "parsing.completion", "Print or install a shell's completion script."))

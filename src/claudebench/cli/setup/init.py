@@ -56,7 +56,7 @@ class InitOptions(NamedTuple):
 
 
 class Setup(NamedTuple):
-    """What `init` has done. `agents` are set up; `failures` has the reason for each other one."""
+    """The result of `init`. `agents` were set up, and `failures` maps each other agent to the reason why not."""
 
     agents: list[Agent]
     server: background.Started | None
@@ -95,43 +95,63 @@ def init(
     after an update. `claudebench uninstall` restores the settings.
     """
     options = InitOptions(agent, _scope(project=project, managed=managed), check=not no_check, **values)
-    if not options.server and options.scope != "project" and (joined := find_membership()):
-        options = options._replace(server=joined.url, token_file=joined.agent_token_file)
+    options = _with_joined_server(options)
     if options.scope == "user" or options.service:  # other settings contain no path
         check_installation()
     home = Path.home()
     data_dir = load().data_dir
-    is_only_service = options.service and not agent and not any(each.is_installed(home) for each in AGENTS.values())
-    agents = [] if options.scope == "managed" or is_only_service else select_agents(options.agents, home)
+    agents = _agents_to_set_up(options, home)
     if dry_run:
         url = find_own_server() if options.scope == "user" else DEFAULT_URL
-        link = _link(options, url)._replace(token="***" if options.token_file else "")
-        files = _files(options, agents, link, home, data_dir)
+        link = _server_link(options, url)._replace(token="***" if options.token_file else "")
+        files = _files_to_write(options, agents, link, home, data_dir)
         return show_changes(SettingsFiles(data_dir / BACKUPS).add(files, dry_run=True), json=json)
     notes = [_join_workspace(options.workspace, options)] if options.workspace else []
     setup = _set_up(options, agents, home, data_dir)
     setup.notes.extend(notes)
-    is_refused = bool(setup.failures) and not setup.agents and not setup.changes
-    if not json and not is_refused:
+    has_failed_entirely = bool(setup.failures) and not setup.agents and not setup.changes
+    if not json and not has_failed_entirely:
         _print_setup(setup, options.scope)  # before the checks, which take seconds
-    running = check_clients(setup.agents if options.check and options.scope == "user" else [], home)
-    checks = list(running if json else map(_print_check, running))
+    checks = []
+    if options.check and options.scope == "user":
+        checks = _check_agents(setup.agents, home, json=json)
     if json:
         _print_json(setup, checks)
     elif setup.server:
         output.print_text("  dashboard: claudebench open")
     _print_failures(setup.failures, "not set up")
-    if is_refused:
+    if has_failed_entirely:
         return errors.USAGE
     return errors.FAILED if setup.failures or any(check.level == "error" for check in checks) else 0
 
 
 def _scope(*, project: bool, managed: bool) -> Scope:
-    return "managed" if managed else "project" if project else "user"
+    if managed:
+        return "managed"
+    return "project" if project else "user"
+
+
+def _with_joined_server(options: InitOptions) -> InitOptions:
+    """Point the options at the shared server that the user has joined, unless --server or --project is given."""
+    if options.server or options.scope == "project":
+        return options
+    if membership := find_membership():
+        return options._replace(server=membership.url, token_file=membership.agent_token_file)
+    return options
+
+
+def _agents_to_set_up(options: InitOptions, home: Path) -> list[Agent]:
+    """Return the agents that the user named, or else all installed ones."""
+    if options.scope == "managed":  # there is one managed file, whichever agents are installed
+        return []
+    may_have_no_agent = options.service and not options.agents  # a machine that only runs the server
+    if may_have_no_agent and not any(agent.is_installed(home) for agent in AGENTS.values()):
+        return []
+    return select_agents(options.agents, home)
 
 
 def _join_workspace(name: str, options: InitOptions) -> str:
-    """Let the repository use another workspace. Return what has changed."""
+    """Make the current repository use another workspace. Return a note that describes the change."""
     previous = find_workspace(Path.cwd())
     try:
         name = connect(options.server or find_own_server(), name, options.token_file, may_create=True).workspace
@@ -143,8 +163,10 @@ def _join_workspace(name: str, options: InitOptions) -> str:
 
 
 def _check_token_for_agents(server: str, token_file: Path) -> None:
-    """Refuse the token of a person, which every agent could read in its settings."""
-    role = "member" if (token := parse_token(read_token_file(token_file))) and not token.is_agent else "agent"
+    """Raise SettingsError if the file holds a personal token, which every agent could then read in its settings."""
+    # Guess the role from the token's form, in case the server cannot report it.
+    token = parse_token(read_token_file(token_file))
+    role = "member" if token and not token.is_agent else "agent"
     with suppress(Unavailable, TimedOut, Unauthorized, UnknownCommand):  # the hook token runs no commands
         role = connect(server, token_file=token_file, timeout_s=ROLE_WITHIN_S).call("member.get_own")["role"]
     if role == "viewer":
@@ -157,6 +179,7 @@ def _check_token_for_agents(server: str, token_file: Path) -> None:
 
 
 def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Path) -> Setup:
+    """Start the local server if one is needed, and write the agents' settings so that they use the server."""
     if options.server and options.token_file:
         _check_token_for_agents(options.server, options.token_file)
     if options.server and options.check:
@@ -164,7 +187,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     DataDir(data_dir).create()
     backups = SettingsFiles(data_dir / BACKUPS)
     with backups.locked():
-        files = _files(options, agents, _link(options, DEFAULT_URL), home, data_dir)
+        files = _files_to_write(options, agents, _server_link(options, DEFAULT_URL), home, data_dir)
         failures = backups.add(files, dry_run=True).failures
         if all(file.agent in failures for file in files):  # nobody would use the server
             return Setup([], None, [], [], failures)
@@ -172,27 +195,40 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         is_elsewhere = options.server or options.scope == "managed"
         is_update = not is_elsewhere and bool(describe_old_server(data_dir))
         server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
-        link = _link(options, server.url if server else DEFAULT_URL)
-        link = restart.link_own_server(link, server.url, data_dir) if server and options.scope == "user" else link
-        changes, failures = backups.add(_files(options, agents, link, home, data_dir))
+        link = _server_link(options, server.url if server else DEFAULT_URL)
+        if server and options.scope == "user":
+            link = restart.link_own_server(link, server.url, data_dir)
+        changes, failures = backups.add(_files_to_write(options, agents, link, home, data_dir))
         agents = [agent for agent in agents if agent.name not in failures]
         restart.remember_setup(data_dir, agents, link, is_own=bool(server) and options.scope == "user")
         notes = restart.describe_renewal(restart.renew_settings(data_dir, server.url)) if server and is_update else []
     if server:
         remember_tools(server.url)
-    notes += ["server restarted after the update"] if is_update else []
-    notes += [f"commit {change.path}" for change in changes] if options.scope == "project" else []
+    if is_update:
+        notes.append("server restarted after the update")
+    setup = Setup(agents, server, changes, notes, failures)
+    setup.notes.extend(_advice_after_setup(setup, options, link, data_dir))
+    if options.service and "service" not in failures:
+        problem = user_service.enable()
+        setup.notes.append(
+            f"the server will not start at login: {problem}" if problem else "the server starts at each login"
+        )
+    return setup
+
+
+def _advice_after_setup(setup: Setup, options: InitOptions, link: ServerLink, data_dir: Path) -> list[str]:
+    """Return what the user must still do or know: files to commit, what undo copies, and shell variables to set."""
+    notes = []
+    if options.scope == "project":
+        notes += [f"commit {change.path}" for change in setup.changes]
     if options.server:
         notes.append("there is no undo with a server on another machine")
-    elif server and agents and load().undo == "on":
+    elif setup.server and setup.agents and load().undo == "on":
         notes.append(f"for `claudebench undo`, your checkouts are copied to {data_dir}/undo, unencrypted and with .env")
         notes.append(f'to switch this off, write undo = "off" into {user_file()}, and type: claudebench restart')
     if options.server and options.scope == "user" and not find_membership(link.url):
         notes.append(f"for your own commands, add to the profile of your shell: {_shell_variables(link)}")
-    if options.service and "service" not in failures:
-        problem = user_service.enable()
-        notes.append(f"the server will not start at login: {problem}" if problem else "the server starts at each login")
-    return Setup(agents, server, changes, notes, failures)
+    return notes
 
 
 def _shell_variables(link: ServerLink) -> str:
@@ -209,7 +245,7 @@ def _start_server(data_dir: Path, *, is_update: bool) -> background.Started:
         raise
 
 
-def _files(
+def _files_to_write(
     options: InitOptions, agents: list[Agent], link: ServerLink, home: Path, data_dir: Path
 ) -> list[SettingsFile]:
     repository = find_root(Path.cwd()) if options.scope == "project" else None
@@ -219,7 +255,7 @@ def _files(
     return files
 
 
-def _link(options: InitOptions, url: str) -> ServerLink:
+def _server_link(options: InitOptions, url: str) -> ServerLink:
     """Return how the agents reach the server.
 
     Raises:
@@ -228,9 +264,9 @@ def _link(options: InitOptions, url: str) -> ServerLink:
     if not options.server:
         if options.token_file:
             raise SettingsError("--token-file is for a server on another machine; add --server URL")
-        return ServerLink(
-            DEFAULT_URL if options.scope == "project" else url, scope=options.scope, data_dir=load().data_dir
-        )
+        if options.scope == "project":  # these files are committed, so they cannot contain this user's port
+            url = DEFAULT_URL
+        return ServerLink(url, scope=options.scope, data_dir=load().data_dir)
     if options.token_file and options.scope == "project":
         raise SettingsError("a repository must not contain a token; leave out --project or --token-file")
     if options.service:
@@ -247,10 +283,12 @@ def show_changes(outcome: SettingsOutcome, *, json: bool) -> int:
         output.print_json({"changes": paths, "failed": outcome.failures})
     elif not outcome.changes and not outcome.failures:
         output.print_text("nothing to change")
-    for change in () if json else outcome.changes:
-        before, after = (decode(text or b"", "replace").splitlines() for text in (change.before, change.after))
-        lines = difflib.unified_diff(before, after, str(change.path), str(change.path), n=1, lineterm="")
-        output.print_text("\n".join(lines))
+    else:
+        for change in outcome.changes:
+            before = decode(change.before or b"", "replace").splitlines()
+            after = decode(change.after or b"", "replace").splitlines()
+            lines = difflib.unified_diff(before, after, str(change.path), str(change.path), n=1, lineterm="")
+            output.print_text("\n".join(lines))
     _print_failures(outcome.failures, "would fail")
     return errors.FAILED if outcome.failures else 0
 
@@ -261,30 +299,42 @@ def _print_failures(failures: dict[str, str], state: str) -> None:
 
 
 def _print_setup(setup: Setup, scope: Scope) -> None:
-    option = {"user": "", "project": " --project", "managed": " --managed"}[scope]
+    """Print one line about the agents, the server and the hooks, followed by the notes."""
     if scope == "managed":
-        found = "Claude Code"
-        done = "guarded for all users of this machine"
+        agents = "Claude Code"
+        hooks = "guarded for all users of this machine"
+    elif setup.agents or setup.failures:
+        agents = f"found {', '.join(agent.program for agent in setup.agents)}"
+        hooks = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
     else:
-        found = f"found {', '.join(agent.program for agent in setup.agents)}"
-        done = "hooks and tools added" if setup.changes else "hooks and tools are up to date"
-    state = "" if not setup.server else "server started · " if setup.server.is_new else "server running · "
-    hint = f" (to remove them: claudebench uninstall{option})" if setup.changes else ""
-    has_hooks = scope == "managed" or setup.agents or setup.failures
-    output.print_text(f"  {found} · {state}{done}{hint}" if has_hooks else f"  found no agent · {state}".rstrip(" ·"))
+        agents = "found no agent"
+        hooks = ""
+    parts = [agents]
+    if setup.server:
+        parts.append("server started" if setup.server.is_new else "server running")
+    if hooks:
+        option = "" if scope == "user" else f" --{scope}"
+        hint = f" (to remove them: claudebench uninstall{option})" if setup.changes else ""
+        parts.append(f"{hooks}{hint}")
+    output.print_text(f"  {' · '.join(parts)}")
     for note in setup.notes:
         output.print_text(f"  {note}")
 
 
-def _print_check(check: AgentCheck) -> AgentCheck:
-    output.print_text(f"  {check.agent}: {check.message}")
-    return check
+def _check_agents(agents: list[Agent], home: Path, *, json: bool) -> list[AgentCheck]:
+    """Test the guard in each agent. Unless the output is JSON, print each result as soon as it is known."""
+    checks = []
+    for check in check_clients(agents, home):
+        if not json:
+            output.print_text(f"  {check.agent}: {check.message}")
+        checks.append(check)
+    return checks
 
 
 def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
     output.print_json({
         "agents": [agent.name for agent in setup.agents],
-        "server": setup.server and {"url": setup.server.url, "started": setup.server.is_new},
+        "server": {"url": setup.server.url, "started": setup.server.is_new} if setup.server else None,
         "changed": [str(change.path) for change in setup.changes],
         "failed": setup.failures,
         "notes": setup.notes,
@@ -299,7 +349,7 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
 @_dry_run_option
 @json_option
 def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> int:
-    """Restore the settings of the agents, and leave a shared server. Your own server and its data stay."""
+    """Restore your agents' settings, and leave a shared server. Your own server and its data stay."""
     from claudebench.domains.hooks.config_change import permit_hook_removal
 
     scope = _scope(project=project, managed=managed)
@@ -309,7 +359,8 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
     repository = find_root(Path.cwd()) if scope == "project" else None
     files = settings_files(agents, ServerLink(scope=scope), home, repository)
     service = user_service.service_file(home, data_dir)
-    if scope == "user" and not agent and service.path.exists():
+    is_full_uninstall = scope == "user" and not agent
+    if is_full_uninstall and service.path.exists():
         files.append(service)
     backups = SettingsFiles(data_dir / BACKUPS)
     if dry_run:
@@ -325,17 +376,23 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
         if not backups.has_backups():  # no agent needs the server any more
             ServerStarter(data_dir).disable()
     paths = sorted(str(change.path) for change in changes)
-    if scope == "user" and not agent and not failures and (joined := find_membership()):
-        shutil.rmtree(membership_folder())
-        output.print_note(f"  left {joined.url}; for a server of your own: claudebench init")
+    if is_full_uninstall and not failures:
+        _leave_shared_server()
     if json:
         output.print_json({"restored": paths, "failed": failures})
     elif paths:
-        _print_restored(paths, [each.program for each in agents if each.name in installed - failures.keys()], data_dir)
+        restored = installed - failures.keys()
+        _print_restored(paths, [selected.program for selected in agents if selected.name in restored], data_dir)
     elif not failures:
         output.print_text("  nothing to restore")
     _print_failures(failures, "not restored")
     return errors.FAILED if failures else 0
+
+
+def _leave_shared_server() -> None:
+    if membership := find_membership():
+        shutil.rmtree(membership_folder())
+        output.print_note(f"  left {membership.url}; for a server of your own: claudebench init")
 
 
 def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> None:

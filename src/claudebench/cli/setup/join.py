@@ -46,21 +46,24 @@ def join(context: click.Context, url: str, ca_file: Path | None, no_check: bool,
     token = _read_token()
     if ca_file:
         os.environ["SSL_CERT_FILE"] = str(ca_file.absolute())  # nothing is saved before the server has accepted
-    own = TerminalClient(address.url, token=str(token)).call("member.get_own")
+    identity = TerminalClient(address.url, token=str(token)).call("member.get_own")
     _save_membership(address.url, token, ca_file)
-    notes = [f"joined {address.url} as {own['member']} ({own['role']}); to leave: claudebench uninstall"]
-    if former := DataDir(load().data_dir).find_holder():
-        notes.append(f"your own server keeps its tasks; commands reach it with --url {former.url}")
-    notes += [] if address.is_encrypted else [NO_TLS]
-    has_agents = own["role"] != "viewer" and any(each.is_installed(Path.home()) for each in AGENTS.values())
-    if own["role"] != "viewer":
+    notes = [f"joined {address.url} as {identity['member']} ({identity['role']}); to leave: claudebench uninstall"]
+    if own_server := DataDir(load().data_dir).find_holder():
+        notes.append(f"your own server keeps its tasks; commands reach it with --url {own_server.url}")
+    if not address.is_encrypted:
+        notes.append(NO_TLS)
+    may_run_agents = identity["role"] != "viewer"
+    has_agents = may_run_agents and any(agent.is_installed(Path.home()) for agent in AGENTS.values())
+    if may_run_agents:
         ServerStarter(load().data_dir).disable()
         notes.append("each prompt and tool call of your agents goes to that server, from all your repositories")
         notes.append(
             "restart open sessions of agents" if has_agents else "after you install an agent: claudebench init"
         )
+    print_line = output.print_note if json else output.print_text  # keep stdout for the JSON
     for note in notes:
-        (output.print_note if json else output.print_text)(f"  {note}")
+        print_line(f"  {note}")
     if has_agents:
         return int(context.invoke(init, no_check=no_check, json=json))
     if json:
@@ -69,6 +72,7 @@ def join(context: click.Context, url: str, ca_file: Path | None, no_check: bool,
 
 
 def _read_token() -> MemberToken:
+    """Read a member's token from a prompt or from stdin, and add this machine's name to it."""
     text = click.prompt("Token", hide_input=True, err=True) if sys.stdin.isatty() else sys.stdin.read(TOKEN_CHARS_MAX)
     token = parse_token(text.strip())
     if not token or token.is_agent:
@@ -77,13 +81,18 @@ def _read_token() -> MemberToken:
 
 
 def _save_membership(url: str, token: MemberToken, ca_file: Path | None) -> None:
+    """Save the server's URL, the member's two tokens and any CA certificate in files that only the user can read."""
     folder = membership.membership_folder()
-    is_again = membership.find_membership(url)
-    authority = {membership.CA_FILE: ca_file.read_text(encoding="utf-8")} if ca_file else {}
+    is_same_server = bool(membership.find_membership(url))
+    contents = {membership.PERSON_FILE: str(token), membership.AGENTS_FILE: str(token.for_agents())}
+    if ca_file:
+        contents[membership.CA_FILE] = ca_file.read_text(encoding="utf-8")
+    contents[membership.URL_FILE] = url
     DataDir(folder.parent).create()
     folder.mkdir(mode=0o700, exist_ok=True)
-    for name in () if is_again else (membership.URL_FILE, membership.CA_FILE):  # another server gets no new token
-        (folder / name).unlink(missing_ok=True)
-    tokens = {membership.PERSON_FILE: token, membership.AGENTS_FILE: token.for_agents()}
-    for name, text in {**tokens, **authority, membership.URL_FILE: url}.items():
+    # The old URL goes first and the new one is written last, so the new token is never sent to the previous server.
+    if not is_same_server:
+        (folder / membership.URL_FILE).unlink(missing_ok=True)
+        (folder / membership.CA_FILE).unlink(missing_ok=True)
+    for name, text in contents.items():
         replace_file(folder / name, f"{text}\n".encode(), OWNER_ONLY)

@@ -7,7 +7,6 @@ import os
 import time
 from collections import deque
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,27 +25,31 @@ if TYPE_CHECKING:
 
 
 @click.command(epilog=example("claudebench logs --follow"))
-@click.option("--lines", "-n", type=click.IntRange(min=0), default=50, show_default=True, help="How many of the last.")
+@click.option("--lines", "-n", type=click.IntRange(min=0), default=50, show_default=True, help="Number of lines.")
 @click.option("--follow", "-f", is_flag=True, help="Also print new lines, until Ctrl-C.")
 @data_dir_option
 @json_option
 def logs(lines: int, follow: bool, data_dir: str | None, json: bool) -> None:
-    """Print the last lines of the log of the server on this machine. With --json, one object for each line."""
+    """Print the last lines of the local server's log. With --json, print one object per line."""
     folder = load(data_dir=data_dir).data_dir
-    path = Path(ServerStarter(folder).read(REMEMBERED).get("options", {}).get("log_file") or folder / LOG_FILE)
+    saved_options = ServerStarter(folder).read(REMEMBERED).get("options", {})
+    path = Path(saved_options.get("log_file") or folder / LOG_FILE)
     if not path.exists():
         raise NotFound(f"there is no log at {path}; a server in the foreground writes it to its terminal")
-    last: deque[bytes] = deque(maxlen=lines)
-    with suppress(FileNotFoundError), Path(f"{path}.1").open("rb") as former:
-        last.extend(former)
+    last_lines: deque[bytes] = deque(maxlen=lines)
+    with suppress(FileNotFoundError), Path(f"{path}.1").open("rb") as rotated_file:
+        last_lines.extend(rotated_file)
     with path.open("rb") as file:
-        last.extend(file)
-        for line in chain(last, _follow(file, path) if follow else ()):
-            _print_line(line.decode(errors="replace").rstrip(), json=json)
+        last_lines.extend(file)
+        for line in last_lines:
+            _print_line(line, json=json)
+        if follow:
+            for line in _follow(file, path):
+                _print_line(line, json=json)
 
 
 def _follow(file: BinaryIO, path: Path) -> Generator[bytes]:
-    """Yield new lines without end, also after the server has renamed the full file."""
+    """Yield new lines forever. When the server rotates the log, finish the old file and continue with the new one."""
     while True:
         with file:
             while not path.exists() or os.path.samestat(os.fstat(file.fileno()), path.stat()):
@@ -56,12 +59,15 @@ def _follow(file: BinaryIO, path: Path) -> Generator[bytes]:
         file = path.open("rb")
 
 
-def _print_line(line: str, *, json: bool) -> None:
-    fields = {"event": line}  # such as an error of the start
-    with suppress(ValueError):
-        fields = jsonlib.loads(line) if line.startswith("{") else fields
+def _print_line(raw_line: bytes, *, json: bool) -> None:
+    line = raw_line.decode(errors="replace").rstrip()
+    fields = {"event": line}  # for a line that is not JSON, such as a startup error
+    if line.startswith("{"):
+        with suppress(ValueError):
+            fields = jsonlib.loads(line)
     if json:
         output.print_json(fields)
         return
-    first = [str(fields.pop(name)) for name in ("timestamp", "level", "event") if name in fields]
-    output.print_text(" ".join([*first, *(f"{name}={value}" for name, value in fields.items())]))
+    words = [str(fields.pop(name)) for name in ("timestamp", "level", "event") if name in fields]
+    words += [f"{name}={value}" for name, value in fields.items()]
+    output.print_text(" ".join(words))

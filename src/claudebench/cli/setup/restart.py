@@ -1,4 +1,4 @@
-"""`claudebench restart`: replaces the server by one of the installed build, and renews the settings of the agents.
+"""`claudebench restart`: restarts the server with the installed build, and updates the agents' settings.
 
 The new server copies the data itself (`backup/before_update.py`), so an automatic start does this too.
 """
@@ -9,7 +9,7 @@ import time
 from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 import msgspec
@@ -38,7 +38,14 @@ if TYPE_CHECKING:
     from claudebench.agents.supported import Agent
 
 SETUPS = "setups.json"
-"""In the data directory: for each agent, and each repository of `--project`, the link that `init` has written."""
+"""A file in the data directory that maps "AGENT REPOSITORY" to a `SavedSetup`. Only `--project` names a repository."""
+
+
+class SavedSetup(TypedDict):
+    """How `init` connected one agent to a server."""
+
+    link: dict[str, Any]  # the fields of `ServerLink` in the version that wrote the file
+    isOwn: bool  # whether the link points to this data directory's server
 
 
 @click.command(epilog=example("claudebench restart"))
@@ -53,14 +60,16 @@ def restart(data_dir: str | None, json: bool) -> int:
     from claudebench.backup.before_update import list_backups
 
     check_installation()
-    if data_dir is None and (joined := find_membership()):
-        raise SettingsError(f"you use the server {joined.url}; to finish an update here, run: claudebench init")
+    membership = find_membership() if data_dir is None else None
+    if membership:
+        raise SettingsError(f"you use the server {membership.url}; to finish an update here, run: claudebench init")
     path = load(data_dir=data_dir).data_dir
     if data_dir is None and not DataDir(path).find_holder():
         background.refuse_other_server()
-    former = list_backups(path)
+    old_backups = list_backups(path)
     url = restart_server(path).url
-    backup = next((str(each) for each in list_backups(path) if each not in former), None)
+    new_backups = [backup for backup in list_backups(path) if backup not in old_backups]
+    backup = str(new_backups[0]) if new_backups else None
     with SettingsFiles(path / BACKUPS).locked():
         outcome = renew_settings(path, url)
     remember_tools(url)
@@ -68,10 +77,11 @@ def restart(data_dir: str | None, json: bool) -> int:
         changed = {"changed": [str(change.path) for change in outcome.changes], "failed": outcome.failures}
         output.print_json({"url": url, "build": running_build(), "backup": backup, **changed})
     else:
-        notes = [f"the data from before the update is in {backup}"] if backup else []
-        output.print_text(
-            "\n  ".join([f"ready at {url} · build {running_build()}", *notes, *describe_renewal(outcome)])
-        )
+        lines = [f"ready at {url} · build {running_build()}"]
+        if backup:
+            lines.append(f"the data from before the update is in {backup}")
+        lines += describe_renewal(outcome)
+        output.print_text("\n  ".join(lines))
     return errors.FAILED if outcome.failures else 0
 
 
@@ -82,14 +92,13 @@ def restart_server(data_dir: Path) -> background.Started:
         SettingsError: it runs in the foreground, with options that are not remembered.
         Exit: it did not start. It has printed the reason.
     """
-    import psutil
-
     directory = DataDir(data_dir)
     directory.create()
     with ServerStarter(data_dir).lock():
-        pid = (holder := directory.find_holder()) and holder.pid
+        holder = directory.find_holder()
+        pid = holder.pid if holder else None
         is_service = bool(pid) and pid == user_service.find_pid()
-        if pid and not is_service and psutil.pid_exists(pid) and "--detached" not in psutil.Process(pid).cmdline():
+        if pid and not is_service and _runs_in_foreground(pid):
             raise SettingsError(
                 f"server {pid} runs in a terminal; restart it there, or run: claudebench stop && claudebench restart"
             )
@@ -99,35 +108,50 @@ def restart_server(data_dir: Path) -> background.Started:
             deadline = time.monotonic() + background.URL_WITHIN_S
             while not directory.find_holder() and user_service.find_pid() and time.monotonic() < deadline:
                 time.sleep(background.POLL_S)
-        return background.start_locked(data_dir)._replace(is_new=True)  # shows why a service has failed
+        # This waits for a service that is starting. If the service has failed, a direct start prints the reason.
+        return background.start_locked(data_dir)._replace(is_new=True)
+
+
+def _runs_in_foreground(pid: int) -> bool:
+    import psutil
+
+    return psutil.pid_exists(pid) and "--detached" not in psutil.Process(pid).cmdline()
 
 
 def remember_setup(data_dir: Path, agents: list[Agent], link: ServerLink, *, is_own: bool) -> None:
-    """Save what `renew_settings` needs, without the token. `is_own` is for the URL of the server of this directory."""
+    """Save how the agents were connected, without the token, so that `renew_settings` can repeat it after an update.
+
+    `is_own` means that the link points to this data directory's server, whose URL may change.
+    """
     starter = ServerStarter(data_dir)
     repository = str(find_root(Path.cwd())) if link.scope == "project" else ""
     fields = msgspec.to_builtins(link._replace(token="")._asdict(), enc_hook=str)
-    added = {f"{agent.name} {repository}": {"link": fields, "isOwn": is_own} for agent in agents}
+    added = {f"{agent.name} {repository}": SavedSetup(link=fields, isOwn=is_own) for agent in agents}
     starter.write(SETUPS, starter.read(SETUPS) | added)
 
 
 def link_own_server(link: ServerLink, url: str, data_dir: Path) -> ServerLink:
-    """Return the link to the user's running server, with the hook token if that needs a token from everybody."""
+    """Return the link to the user's running server. It has the hook token if the server refuses calls without one."""
     url = on_loopback(url)
     with suppress(OSError):
-        if post(f"{url}/mcp", b"{}", {}, background.URL_WITHIN_S)[0] == HTTPStatus.UNAUTHORIZED:
+        status, *_ = post(f"{url}/mcp", b"{}", {}, background.URL_WITHIN_S)
+        if status == HTTPStatus.UNAUTHORIZED:
             file = data_dir / "hook-token"
             return link._replace(url=url, token=read_token_file(file), token_file=file)
     return link._replace(url=url, token="", token_file=None)
 
 
 def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
-    """Write the present entries into the files that still have any. The caller holds `SettingsFiles.locked`."""
+    """Update the hooks and tools in the settings files that `init` wrote, unless the user has removed them since.
+
+    The caller holds `SettingsFiles.locked`.
+    """
     backups = SettingsFiles(data_dir / BACKUPS)
     home = Path.home()
-    setups = ServerStarter(data_dir).read(SETUPS)
+    setups: dict[str, SavedSetup] = ServerStarter(data_dir).read(SETUPS)
     files = [user_service.service_file(home, data_dir / LOG_FILE)] if setups else []
     for key, setup in setups.items():
+        # Another version may have saved fields that this one does not have.
         link = ServerLink(**{name: value for name, value in setup["link"].items() if name in ServerLink._fields})
         if setup["isOwn"]:
             link = link_own_server(link, url, data_dir)
@@ -141,8 +165,9 @@ def renew_settings(data_dir: Path, url: str) -> SettingsOutcome:
 
 
 def describe_renewal(outcome: SettingsOutcome) -> list[str]:
-    """Return lines for the user. Codex ignores a changed hook until it is trusted again."""
+    """Return a line for each settings file that was updated, and for each agent where the update failed."""
     notes = [f"renewed {change.path}" for change in outcome.changes]
+    # Codex ignores a changed hook until the user trusts it again, so report its state.
     if any(change.path.name == "hooks.json" for change in outcome.changes):
         notes += [f"codex: {check.message}" for check in check_clients([AGENTS["codex"]], Path.home())]
     return notes + [f"{agent}: not renewed: {reason}" for agent, reason in outcome.failures.items()]

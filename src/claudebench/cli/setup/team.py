@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 NO_TLS = "without TLS, tokens and tool calls travel in clear text; see docs/how-to/access.md for a proxy"
 member_group = create_group("member", "claudebench member add alice --public-url https://bench.example.com")
-_name_argument = click.argument("name", help="Name of the person, in lowercase.")
+_name_argument = click.argument("name", help="The member's name, in lowercase.")
 
 
 @member_group.command(epilog=example("claudebench member add alice --public-url https://bench.example.com"))
@@ -26,7 +26,7 @@ _name_argument = click.argument("name", help="Name of the person, in lowercase."
     help="A viewer reads. A member also runs agents and tasks of their own. An operator can do everything.",
 )  # fmt: skip
 @click.option("--workspace", metavar="NAME", multiple=True, help="Only this workspace. Can be repeated.")
-@click.option("--public-url", metavar="URL", help="URL at which they reach this server [default: that of the others].")
+@click.option("--public-url", metavar="URL", help="URL at which they reach this server [default: the other members'].")
 @json_option
 @with_global_client
 def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | None, json: bool, **member: Any) -> None:
@@ -35,9 +35,14 @@ def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | No
     from claudebench.machine.workspace import EXACT, expand_workspace, read_names
 
     current_workspace()  # saves the name of this repository, which the server may not know yet
-    own = read_names().owners
-    names = [full + EXACT if (full := expand_workspace(each, own)) in own else each for each in workspace]
-    _print_change(client.call("member.add", **member, url=(public_url or "").rstrip("/"), workspaces=names), json=json)
+    local_workspaces = read_names().owners
+    names = []
+    for name in workspace:
+        # Expand the names of this machine's repositories here. The server resolves all others.
+        full_name = expand_workspace(name, local_workspaces)
+        names.append(full_name + EXACT if full_name in local_workspaces else name)
+    change = client.call("member.add", **member, url=(public_url or "").rstrip("/"), workspaces=names)
+    _print_change(change, json=json)
     if public_url and public_url.startswith("https:"):
         output.print_note(f"let a proxy pass {public_url} to {client.url}, with the headers Host and X-Forwarded-For")
         output.print_note("docs/how-to/access.md has the configuration of nginx")
@@ -50,9 +55,12 @@ def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | No
 @with_global_client
 def list_members(client: TerminalClient, json: bool) -> None:
     """List the members."""
-    found = client.call("member.list")
-    rows = ((each["name"], each["role"], each["workspaces"] or "all") for each in found["members"])
-    output.print_json(found) if json else output.print_table(("name", "role", "workspaces"), rows)
+    reply = client.call("member.list")
+    rows = ((member["name"], member["role"], member["workspaces"] or "all") for member in reply["members"])
+    if json:
+        output.print_json(reply)
+    else:
+        output.print_table(("name", "role", "workspaces"), rows)
 
 
 @member_group.command(epilog=example("claudebench member rotate alice"))
@@ -60,7 +68,7 @@ def list_members(client: TerminalClient, json: bool) -> None:
 @json_option
 @with_global_client
 def rotate(client: TerminalClient, name: str, json: bool) -> None:
-    """Replace the token of a member, who must then join again."""
+    """Replace a member's token. They must then join again."""
     _print_change(client.call("member.rotate", name=name), json=json)
 
 
@@ -74,6 +82,7 @@ def remove(client: TerminalClient, name: str, json: bool) -> None:
 
 
 def _print_change(change: dict[str, Any], *, json: bool) -> None:
+    """Print the result of adding, rotating or removing a member. A new token is shown as a `join` command."""
     from claudebench.agents.programs.light_http import is_local
     from claudebench.client.address import on_loopback
     from claudebench.machine.member_token import parse_token
@@ -82,9 +91,10 @@ def _print_change(change: dict[str, Any], *, json: bool) -> None:
     token = parse_token(change["token"])
     url = on_loopback(change["url"])
     # `echo` is part of the shell, so `ps` does not show the token. Many shells keep no history of an indented line.
-    command = token and f"echo {token} | claudebench join {shlex.quote(url)}"
+    command = f"echo {token} | claudebench join {shlex.quote(url)}" if token else None
     if json:
-        output.print_json(change | {"command": command, "agentToken": token and str(token.for_agents())})
+        agent_token = str(token.for_agents()) if token else None
+        output.print_json(change | {"command": command, "agentToken": agent_token})
     elif token:
         output.print_text(f"Send this command to {name} privately. Its token is not shown again.\n\n  {command}\n")
     else:

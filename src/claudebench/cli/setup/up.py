@@ -5,12 +5,16 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from typing import TYPE_CHECKING
 
 import click
 
 from claudebench.cli import output
 from claudebench.cli.parsing.options import data_dir_option, database_url_option, example, json_option, redis_url_option
 from claudebench.errors import SettingsError
+
+if TYPE_CHECKING:
+    from claudebench.settings import Settings
 
 
 @click.command(epilog=example("claudebench up --data-dir ./data --durability always"))
@@ -30,7 +34,7 @@ from claudebench.errors import SettingsError
 @click.option("--workspace", help="Workspace of requests that name none [default: default].")
 @click.option("--durability", help="When writes reach the disk: everysec or always [default: everysec].")
 @click.option("--limits", help="Rate limits and loop detection, on or off [default: on].")
-@click.option("--notify", help="Notify you when a question of an agent has waited for 20 s, on or off [default: off].")
+@click.option("--notify", help="Notify you when an agent's question has waited for 20 s, on or off [default: off].")
 @click.option(
     "--retain-days", metavar="DAYS", help="Days to keep finished tasks and handled events, 1 to 3650 [default: 7]."
 )
@@ -54,7 +58,7 @@ from claudebench.errors import SettingsError
 @click.option("--detached", is_flag=True, hidden=True, help="This is the process that --detach has started.")
 @click.option("--child", is_flag=True, hidden=True, help="This is a process that --processes has started.")
 @json_option
-def up(detach: bool, detached: bool, child: bool, json: bool, **given: str | None) -> None:
+def up(detach: bool, detached: bool, child: bool, json: bool, **values: str | None) -> None:
     """Run the server until it is interrupted, or in the background.
 
     The options and `CLAUDEBENCH_*` variables of `--detach` apply to each later start. An empty value removes one.
@@ -68,38 +72,50 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **given: str | Non
         return
     from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
     from claudebench.cli.caller import current_workspace
-    from claudebench.settings import absolute, load
+    from claudebench.settings import load
 
-    current_workspace()  # reports what is ignored; the workspace itself is for the commands that call a server
-    options = {name: value for name, value in given.items() if value is not None}
-    starter = ServerStarter(load(data_dir=given["data_dir"], host="localhost").data_dir)
-    if remembered := {} if detached else starter.read(REMEMBERED):
-        os.environ.update({**remembered["variables"], **os.environ})
-        options = {name: value for name, value in (remembered["options"] | options).items() if value}
+    current_workspace()  # called only for its warnings about ignored repository settings
+    explicit_options = {name: value for name, value in values.items() if value is not None}
+    starter = ServerStarter(load(data_dir=values["data_dir"], host="localhost").data_dir)
+    options = explicit_options
+    remembered = {} if detached else starter.read(REMEMBERED)  # a detached process got them from its parent
+    if remembered:
+        for name, value in remembered["variables"].items():
+            os.environ.setdefault(name, value)
+        options = {name: value for name, value in (remembered["options"] | explicit_options).items() if value}
     settings = load(**options)
     if "rules_file" in options and not settings.rules_file.exists():  # the default file is optional
         raise SettingsError(f"--rules-file {settings.rules_file} does not exist; create it, or correct the path")
-    if not settings.is_loopback and not settings.trusted_proxies and not detached and not json:
+    is_exposed_without_tls = not settings.is_loopback and not settings.trusted_proxies
+    if is_exposed_without_tls and not detached and not json:
         output.print_note("other machines need a token, which travels in clear text without a proxy for TLS")
     if detach:
-        from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
-        from claudebench.cli.setup import background, restart
-        from claudebench.core.store.datadir import DataDir
-
-        changed = {name: absolute(name, value) for name, value in given.items() if value is not None}
-        changed.pop("data_dir", None)
-        background.start_detached(settings.data_dir, changed, json=json)
-        if settings.token and (holder := DataDir(settings.data_dir).find_holder()):  # agents now need a token too
-            with SettingsFiles(settings.data_dir / BACKUPS).locked():
-                for note in restart.describe_renewal(restart.renew_settings(settings.data_dir, str(holder.url))):
-                    output.print_note(note)
+        _start_in_background(settings, explicit_options, json=json)
         return
     from claudebench.server.run import run
 
     if detached or settings.redis_url:
         run(settings, json=json)
-    else:  # whoever ends a server in the foreground does not want it back
+    else:  # a server that the user stops in the foreground must not start again automatically
         run(settings, json=json, on_ready=starter.set_state, on_stop=lambda: starter.set_state(stopped=True))
+
+
+def _start_in_background(settings: Settings, options: dict[str, str], *, json: bool) -> None:
+    """Start the server for `--detach`. If it requires a token, add one to the agents' settings."""
+    from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+    from claudebench.cli.setup import background, restart
+    from claudebench.core.store.datadir import DataDir
+    from claudebench.settings import absolute
+
+    absolute_options = {name: absolute(name, value) for name, value in options.items() if name != "data_dir"}
+    background.start_detached(settings.data_dir, absolute_options, json=json)
+    if not settings.token:
+        return
+    if holder := DataDir(settings.data_dir).find_holder():
+        with SettingsFiles(settings.data_dir / BACKUPS).locked():
+            outcome = restart.renew_settings(settings.data_dir, str(holder.url))
+            for note in restart.describe_renewal(outcome):
+                output.print_note(note)
 
 
 def _import_structlog() -> None:

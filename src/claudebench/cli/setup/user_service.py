@@ -21,6 +21,7 @@ UNIT = "claudebench.service"
 LABEL = "io.claudebench.server"
 SYSTEMCTL = ("systemctl", "--user")
 TIMEOUT_S = 30.0
+# Text that identifies a service file as one that ClaudeBench wrote.
 MARKS = ("Description=ClaudeBench, the server of the coding agents\n", f"<string>{LABEL}</string>")
 _UNIT_TEXT = """\
 [Unit]
@@ -48,7 +49,7 @@ def service_file(home: Path, log: Path) -> SettingsFile:
 
 
 def _remove(text: str) -> str:
-    """Return '' for a file of claudebench, so that it is deleted."""
+    """Return a service file's content after uninstalling: '' (which deletes it) if ClaudeBench wrote it."""
     return "" if any(mark in text for mark in MARKS) else text
 
 
@@ -57,22 +58,24 @@ def systemd_unit(command: Sequence[str]) -> str:
 
 
 def launchd_agent(command: Sequence[str], log: Path) -> str:
-    """Return a property list. Errors of the start go to the same log."""
-    facts = {
+    """Return the property list of a launchd agent that runs `command` at login and sends its stderr to `log`."""
+    properties = {
         "Label": LABEL,
         "ProgramArguments": list(command),
         "RunAtLoad": True,
         "KeepAlive": {"SuccessfulExit": False},
         "StandardErrorPath": str(log),
     }
-    return plistlib.dumps(facts).decode()
+    return plistlib.dumps(properties).decode()
 
 
 def enable() -> str:
     """Start the server at each login from now on. Return why this is not possible, or ''."""
     if sys.platform == "darwin":  # a login starts all agents whose files exist
         return ""
-    return _run(*SYSTEMCTL, "daemon-reload") or _run(*SYSTEMCTL, "enable", UNIT)
+    if problem := _run(*SYSTEMCTL, "daemon-reload"):
+        return problem
+    return _run(*SYSTEMCTL, "enable", UNIT)
 
 
 def disable() -> None:
@@ -82,12 +85,12 @@ def disable() -> None:
 
 
 def find_pid() -> int | None:
-    """Return the process that the service runs now."""
+    """Return the id of the service's process, or None if it is not running."""
     query = ("launchctl", "list", LABEL) if sys.platform == "darwin" else (*SYSTEMCTL, "show", "-p", "MainPID", UNIT)
     with suppress(OSError, subprocess.TimeoutExpired):
-        done = subprocess.run(query, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)  # noqa: S603
-        if found := re.search(r'PID"? ?= ?([1-9]\d*)', done.stdout):
-            return int(found[1])
+        result = subprocess.run(query, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)  # noqa: S603
+        if match := re.search(r'PID"? ?= ?([1-9]\d*)', result.stdout):
+            return int(match[1])
     return None
 
 
@@ -100,12 +103,15 @@ def start() -> None:
 
 
 def _run(*command: str) -> str:
-    """Return the last line of the errors of a command, '' if it succeeded."""
+    """Run a command. Return '' if it succeeds, or else the last line of its error output."""
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)  # noqa: S603
+        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)  # noqa: S603
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
-    return (done.stderr.strip().splitlines() or ["it failed"])[-1] if done.returncode else ""
+    if result.returncode == 0:
+        return ""
+    error_lines = result.stderr.strip().splitlines()
+    return error_lines[-1] if error_lines else "it failed"
 
 
 def _quote(word: str) -> str:

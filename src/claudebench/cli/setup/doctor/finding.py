@@ -8,7 +8,10 @@ Level = Literal["ok", "warning", "unchecked", "error"]
 
 
 class Finding(NamedTuple):
-    """`fix` is the command that solves the problem. `why` replaces the reason that `run.py` gives for the check."""
+    """The result of one check.
+
+    `fix` is the command that solves the problem. `why`, if set, replaces the check's usual "why it matters" text.
+    """
 
     level: Level
     message: str

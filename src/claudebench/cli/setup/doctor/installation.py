@@ -29,11 +29,18 @@ STORE_WITHIN_S = 3.0
 
 @dataclass(frozen=True, slots=True)
 class StoreFacts:
+    """What `doctor` has measured of a running store. `flaws` maps each configuration problem to its fix."""
+
     engine: str
     latency_ms: float
     clock_ahead_s: float
     flaws: dict[str, str]
     durability: str
+
+
+def _load_settings() -> Settings:
+    settings, _sources = load_remembered()
+    return settings
 
 
 @dataclass
@@ -42,7 +49,7 @@ class Installation:
 
     requested_url: str
     token_file: Path | None
-    settings: Settings = field(default_factory=lambda: load_remembered()[0])
+    settings: Settings = field(default_factory=_load_settings)
 
     @cached_property
     def url(self) -> str:
@@ -89,9 +96,13 @@ async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreF
     connection = create_connection(address, timeout_s=STORE_WITHIN_S)
     await connection.open(STORE_WITHIN_S)
     try:
-        latencies, offsets = zip(*[await _read_clock(each) for each in connection.primaries], strict=True)
-        latency_s, ahead_s = max(latencies), max(offsets, key=abs)
-        infos, flaws = await read_infos(connection), await find_flaws(connection, settings)
+        clocks = [await _read_clock(primary) for primary in connection.primaries]
+        latencies, offsets = zip(*clocks, strict=True)
+        # A cluster has several primaries. Report the worst values.
+        latency_s = max(latencies)
+        ahead_s = max(offsets, key=abs)
+        infos = await read_infos(connection)
+        flaws = await find_flaws(connection, settings)
         name = "valkey" if "valkey_version" in infos[0] else "redis"
         version = ".".join(map(str, connection.version))
         return StoreFacts(f"{name} {version}", latency_s * 1e3, ahead_s, flaws, describe_loss(settings, infos))
@@ -100,9 +111,11 @@ async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreF
 
 
 async def _read_clock(primary: Connection) -> tuple[float, float]:
-    """Return the round trip, and how far the clock of the store is ahead, in seconds."""
+    """Return the round-trip time, and how far the store's clock is ahead of this machine's, in seconds."""
     began = time.perf_counter()
     clock_s = time.time()
     seconds, micros = await primary.command("TIME")
     latency_s = time.perf_counter() - began
-    return latency_s, int(seconds) + int(micros) / 1e6 - clock_s - latency_s / 2
+    store_clock_s = int(seconds) + int(micros) / 1e6
+    ahead_s = store_clock_s - clock_s - latency_s / 2  # the store read its clock about halfway through the round trip
+    return latency_s, ahead_s

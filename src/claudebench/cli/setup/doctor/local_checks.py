@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 MB = 2**20
 DISK_WARNING = 1024 * MB
 RECORD_MARGIN = 64 * MB  # for its write-ahead log, and its growth between two checks
+# Each kind of file in the data directory, and a part of the name that identifies it.
 _FILE_KINDS = (("record", "record.db"), ("store", "appendonly"), ("logs", ".log"), ("backups", "backup"))
 GROUP_AND_OTHERS = 0o077
 
@@ -45,16 +46,19 @@ MEMORY_ERROR = 128 * MB
 MEMORY_WARNING = 512 * MB
 FILES_ERROR = 256
 FILES_WARNING = 1024
+# Matches `name>=version`, unless it has a marker after `;` as optional and platform-specific packages do.
 _REQUIREMENT = re.compile(r"([\w.-]+)[^;]*>=([\d.]+)[^;]*$")
 
 
 def check_settings(installation: Installation) -> Finding:
     parse_memory_size(installation.settings.max_memory)
-    configured = [f"{name} ({source})" for name, source in load_remembered()[1].items() if source != DEFAULT]
+    _, sources = load_remembered()
+    configured = [f"{name} ({source})" for name, source in sources.items() if source != DEFAULT]
     return ok(", ".join(configured) or "all defaults")
 
 
 def check_rules(installation: Installation) -> Finding:
+    """Check that the guard's rules for the working directory load, and that the guard enforces them."""
     path = installation.settings.rules_file
     if problem := installation.settings.rules_file_error:
         return warning(problem, f"touch {path}")
@@ -94,7 +98,7 @@ def _is_exposed(path: Path) -> bool:
 
 
 def _existing_parent(path: Path) -> Path:
-    return next(each for each in (path, *path.parents) if each.exists())
+    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
 
 
 def _move_aside_command(path: Path) -> str:
@@ -113,6 +117,7 @@ def check_token(installation: Installation) -> Finding:
 
 
 def check_data(installation: Installation) -> Finding:
+    """Check that the embedded store's files are complete, undamaged, and readable by the installed engine."""
     directory = DataDir(installation.settings.data_dir)
     holder = installation.holder
     if installation.settings.redis_url:
@@ -126,12 +131,14 @@ def check_data(installation: Installation) -> Finding:
         if holder and holder.store_socket:  # a store that still runs can write its files again
             return error(failure.message, f"redis-cli -s {holder.store_socket} BGREWRITEAOF, before the server stops")
         return error(failure.message, quoted_command(failure.message))
-    if holder is None and (damage := directory.find_aof_damage()):
+    damage = directory.find_aof_damage() if holder is None else None  # a running store is still writing the file
+    if damage:
         return error(f"{damage}; truncating the file there loses all later changes", _truncate_command(damage))
     return ok("no file is missing")
 
 
 def _truncate_command(damage: AofDamage) -> str:
+    """Return a shell command that backs up a damaged append-only file, and cuts it off where the damage begins."""
     folder = shlex.quote(str(damage.path.parent))
     file = shlex.quote(damage.path.name)
     return f"cp -r {folder} {folder}.damaged && head -c {damage.valid_bytes} {folder}.damaged/{file} > {folder}/{file}"
@@ -139,17 +146,21 @@ def _truncate_command(damage: AofDamage) -> str:
 
 def quoted_command(message: str) -> str:
     """Return the command that an error message suggests in backticks, or ''."""
-    return message.partition("`")[2].partition("`")[0]
+    _, _, rest = message.partition("`")
+    command, _, _ = rest.partition("`")
+    return command
 
 
 def check_lock(installation: Installation) -> Finding:
-    for path in (installation.settings.data_dir / name for name in ("lock", "store.lock")):
+    for name in ("lock", "store.lock"):
+        path = installation.settings.data_dir / name
         if path.is_dir():
             return error(f"{path} is a directory", _move_aside_command(path))
     holder = installation.holder
     if holder is None:
         return ok("not in use")
-    return ok(f"in use by server {holder.pid}{f' at {holder.url}' if holder.url else ''}")
+    address = f" at {holder.url}" if holder.url else ""
+    return ok(f"in use by server {holder.pid}{address}")
 
 
 def check_disk(installation: Installation) -> Finding:
@@ -164,18 +175,21 @@ def check_disk(installation: Installation) -> Finding:
 
 
 def check_sizes(installation: Installation) -> Finding:
+    """Report the data directory's disk usage by kind of file, and warn if the SQL record exceeds its limit."""
     settings = installation.settings
     sizes = dict.fromkeys(("record", "store", "logs", "backups", "other"), 0)
     for path in settings.data_dir.rglob("*"):
-        if (top := path.relative_to(settings.data_dir).parts[0]) == "undo":  # has its own check
+        top_name = path.relative_to(settings.data_dir).parts[0]
+        if top_name == "undo":  # has its own check
             continue
+        file_kind = next((kind for kind, name_part in _FILE_KINDS if name_part in top_name), "other")
         with suppress(FileNotFoundError):  # the server replaces files
-            sizes[next((kind for kind, text in _FILE_KINDS if text in top), "other")] += path.lstat().st_size
+            sizes[file_kind] += path.lstat().st_size
     used = ", ".join(f"{kind} {size / MB:,.1f} MB" for kind, size in sizes.items() if size) or "no files yet"
-    is_file = not (settings.database_url or settings.redis_url)
-    limit = f" and at most {settings.record_max_mb:,} MB" if is_file else ""
+    uses_sqlite = not (settings.database_url or settings.redis_url)
+    limit = f" and at most {settings.record_max_mb:,} MB" if uses_sqlite else ""
     message = f"{used}; the record keeps {settings.record_days} days{limit}"
-    if is_file and sizes["record"] > settings.record_max_mb * MB + RECORD_MARGIN:
+    if uses_sqlite and sizes["record"] > settings.record_max_mb * MB + RECORD_MARGIN:
         why = "the record keeps what the store still has, whatever its size"
         return warning(message, f"lower retain_days or raise record_max_mb in {user_file()}", why)
     return ok(message)
@@ -212,12 +226,12 @@ def check_python() -> Finding:
 
 
 def check_packages() -> Finding:
-    requirements = [
-        match.groups() for each in metadata.requires("claudebench") or () if (match := _REQUIREMENT.match(each))
-    ]
+    """Check that each required package is installed in at least its minimum version."""
+    matches = map(_REQUIREMENT.match, metadata.requires("claudebench") or ())
+    requirements = [match.groups() for match in matches if match]
     missing = [f"{name}>={minimum}" for name, minimum in requirements if not _is_installed(name, minimum)]
     if missing:
-        quoted = " ".join(f"'{each}'" for each in missing)
+        quoted = " ".join(f"'{requirement}'" for requirement in missing)
         return error(f"missing or too old: {', '.join(missing)}", f"pip install {quoted}")
     return ok(", ".join(f"{name} {metadata.version(name)}" for name, _ in requirements))
 
@@ -230,7 +244,7 @@ def _is_installed(name: str, minimum: str) -> bool:
 
 
 def _version_numbers(version: str) -> tuple[int, ...]:
-    return tuple(int(each) for each in re.findall(r"\d+", version))
+    return tuple(int(digits) for digits in re.findall(r"\d+", version))
 
 
 def check_open_files() -> Finding:

@@ -49,7 +49,7 @@ INSTALLATION_CHECKS: tuple[tuple[str, Callable[[Installation], Finding], str], .
     ("durability", server.check_durability, "it determines how much data a power loss or a failover can destroy"),
     ("clock", server.check_clock, "leases and heartbeats expire by the clock of the store"),
 )
-MEMBER_CHECKS = ("server", "halts", "tasks", "undo", "usage")  # the others are for the machine of the server
+MEMBER_CHECKS = ("server", "halts", "tasks", "undo", "usage")  # the others apply only on the server's machine
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
     ("python", local.check_python, "version 3.11 or later is required"),
     ("packages", local.check_packages, "older versions lack features that the server uses"),
@@ -60,7 +60,7 @@ MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class DoctorCheck:
-    """`why` states why the check matters; `fix` is the command that solves the problem."""
+    """One row of the report: a check's result, why the check matters, and the command that fixes the problem."""
 
     level: Level
     name: str
@@ -83,44 +83,59 @@ def doctor(url: str, token_file: Path | None, json: bool) -> int:
     if not json and sys.stdout.isatty():
         output.print_note("checking, also with each installed agent; this takes some seconds")
     results = run_checks(url, token_file)
-    failed = any(each.level in {"error", "unchecked"} for each in results)
+    failed = any(result.level in {"error", "unchecked"} for result in results)
     if json:
-        output.print_json({"ok": not failed, "checks": [asdict(each) for each in results]})
+        output.print_json({"ok": not failed, "checks": [asdict(result) for result in results]})
     else:
-        _print_results(sorted(results, key=lambda each: LEVELS.index(each.level)))
+        _print_results(sorted(results, key=lambda result: LEVELS.index(result.level)))
     return 1 if failed else 0
 
 
 def _print_results(results: list[DoctorCheck]) -> None:
     if not sys.stdout.isatty():
-        rows = ((each.level, each.name, each.message, each.why, each.fix) for each in results)
+        rows = ((result.level, result.name, result.message, result.why, result.fix) for result in results)
         output.print_table(("level", "check", "message", "why it matters", "fix"), rows)
         return
-    passed = [(each.name, each.message) for each in results if each.level == "ok"]
-    for each in results[: len(results) - len(passed)]:
-        fix = f"  to fix it: {each.fix}\n" if each.fix else ""
-        output.print_text(f"{each.level}: {each.name}: {each.message}\n  why it matters: {each.why}\n{fix}")
+    passed = [(result.name, result.message) for result in results if result.level == "ok"]
+    problems = [result for result in results if result.level != "ok"]
+    for result in problems:
+        fix = f"  to fix it: {result.fix}\n" if result.fix else ""
+        output.print_text(f"{result.level}: {result.name}: {result.message}\n  why it matters: {result.why}\n{fix}")
     output.print_text(f"{len(passed)} of {len(results)} checks passed.\n")
     output.print_table(("check", "result"), passed, fold=2)
 
 
 def run_checks(url: str, token_file: Path | None) -> list[DoctorCheck]:
     """Run all checks, or only those that need no settings if the settings are invalid."""
-    of_machine = [_run_check(name, check, why) for name, check, why in MACHINE_CHECKS]
+    machine_results = [_run_check(name, check, why) for name, check, why in MACHINE_CHECKS]
     try:
         installation = Installation(url, token_file)
     except SettingsError as error:
         why = "no server starts with invalid settings, and most checks need them"
-        return [DoctorCheck("error", "settings", error.message, why, "correct or remove this setting"), *of_machine]
-    agents = [
-        DoctorCheck(each.level, each.agent, each.message, "it shows what the guard enforces in this agent", each.fix)
-        for each in check_installed(Path.home())
+        return [
+            DoctorCheck("error", "settings", error.message, why, "correct or remove this setting"),
+            *machine_results,
+        ]
+    agent_results = _check_agents()
+    is_shared_server = bool(find_membership(installation.url))
+    installation_results = []
+    for name, check, why in INSTALLATION_CHECKS:
+        if name in MEMBER_CHECKS or not is_shared_server:
+            installation_results.append(_run_check(name, partial(check, installation), why))
+    return [*installation_results, *agent_results, *machine_results]
+
+
+def _check_agents() -> list[DoctorCheck]:
+    """Test the guard in each installed agent, and report on the agents' own sandboxes."""
+    why = "it shows what the guard enforces in this agent"
+    results = [
+        DoctorCheck(check.level, check.agent, check.message, why, check.fix) for check in check_installed(Path.home())
     ]
-    sandboxes = filter(None, (check_sandbox(agent, Path.home()) for agent in AGENTS.values()))
-    agents += [DoctorCheck(each.level, each.agent, each.message, "it covers what no rule can") for each in sandboxes]
-    checks = [each for each in INSTALLATION_CHECKS if each[0] in MEMBER_CHECKS or not find_membership(installation.url)]
-    of_installation = [_run_check(name, partial(check, installation), why) for name, check, why in checks]
-    return [*of_installation, *agents, *of_machine]
+    for agent in AGENTS.values():
+        sandbox = check_sandbox(agent, Path.home())
+        if sandbox:
+            results.append(DoctorCheck(sandbox.level, sandbox.agent, sandbox.message, "it covers what no rule can"))
+    return results
 
 
 def _run_check(name: str, check: Callable[[], Finding], why: str) -> DoctorCheck:

@@ -28,18 +28,25 @@ JEMALLOC_NOTES = {
 
 
 def check_server(installation: Installation) -> Finding:
+    """Check that the server is reachable, healthy, not paused, and running the installed version."""
     url = installation.url
-    if installation.requested_url == OWN_SERVER and (difference := describe_old_server(installation.settings.data_dir)):
+    is_own_server = installation.requested_url == OWN_SERVER
+    difference = describe_old_server(installation.settings.data_dir) if is_own_server else ""
+    if difference:
         return warning(difference, "claudebench restart", why="an update takes effect with a restart")
     try:
         health = installation.health
     except Unavailable as failure:
-        fix = "" if find_membership(url) else "claudebench up --detach"
-        is_expected = installation.holder is not None or installation.requested_url != OWN_SERVER or not fix
-        return Finding("error" if is_expected else "warning", failure.message, fix)
+        is_shared_server = bool(find_membership(url))
+        fix = "" if is_shared_server else "claudebench up --detach"
+        should_be_running = installation.holder is not None or not is_own_server or is_shared_server
+        return Finding("error" if should_be_running else "warning", failure.message, fix)
     if reasons := list(health.get("reasons", {}).values()):
-        commands = [installation.client_command(command) for each in reasons if (command := quoted_command(each))]
-        commands = [each for each in commands if not each.startswith("claudebench doctor")]
+        commands = []
+        for reason in reasons:
+            command = quoted_command(reason)
+            if command and not command.startswith("claudebench doctor"):
+                commands.append(installation.client_command(command))
         return error(" ".join(reasons), "; ".join(commands) or f"curl {url}/health")
     if health.get("paused"):
         return warning(
@@ -62,7 +69,7 @@ def check_halts(installation: Installation) -> Finding:
         return ok("none")
     workspace = halts[0]["workspace"]
     reason = halts[0]["reason"]
-    message = f"a person has halted {halted_agents(workspace)}"
+    message = f"a user has halted {halted_agents(workspace)}"
     command = resume_command(workspace)
     if member := halts[0].get("member"):
         message = f"{member} has halted their own agents"
@@ -71,13 +78,15 @@ def check_halts(installation: Installation) -> Finding:
 
 
 def check_tasks(installation: Installation) -> Finding:
+    """Warn about stuck tasks: those that no instance can take, dead letters, and blocked tasks."""
     workspace = default_workspace()
     try:
         backlog = installation.call("task.backlog", workspace)
     except Unavailable:
         return ok("unknown, because no server answers")
     if backlog["unserved"]:
-        return _describe_unserved(max(backlog["unserved"], key=lambda each: each["waitingMs"]), workspace)
+        longest_waiting = max(backlog["unserved"], key=lambda queue: queue["waitingMs"])
+        return _describe_unserved(longest_waiting, workspace)
     if backlog["deadLetters"]:
         list_command = installation.client_command(f"claudebench task list --status failed --workspace {workspace}")
         return warning(
@@ -94,9 +103,13 @@ def check_tasks(installation: Installation) -> Finding:
 
 
 def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
+    """Return a warning about tasks that no live instance can take, naming the kind of worker that they need."""
     waiting = f"{queue['tasks']} tasks in workspace {workspace} wait"
-    needs = [f"the type {queue['type']}"] if "type" in queue else []
-    needs += [f"the roles {', '.join(queue['requires'])}"] if queue["requires"] else []
+    needs = []
+    if "type" in queue:
+        needs.append(f"the type {queue['type']}")
+    if queue["requires"]:
+        needs.append(f"the roles {', '.join(queue['requires'])}")
     if not needs:
         return warning(
             f"{waiting}, and no agent is running there", 'open an agent there, and write: "take the next task"'
@@ -110,27 +123,37 @@ def check_undo(installation: Installation) -> Finding:
         status = installation.call("undo.status")
     except Unavailable:
         return ok("unknown, because no server answers")
-    except Unauthorized as error:  # the token of the user's own server would have been found
+    except Unauthorized as error:
         if error.data.get("reason") == "session":
             return ok("unknown, because an agent has started this command")
-        status = {"isLocal": False}
+        status = {"isLocal": False}  # for the user's own server, the client would have found the operator token
     if not status["isLocal"]:
         return ok("no undo with a server on another machine, or of another user")
     if status["problems"]:
-        problems, _, fixes = zip(*(each.rpartition("; ") for each in status["problems"]), strict=True)
+        problems = []
+        fixes = []
+        for message in status["problems"]:
+            problem, _, fix = message.rpartition("; ")
+            problems.append(problem)
+            fixes.append(fix)
         return warning("; ".join(problems), "; ".join(fixes))
     used = f"{status['bytes'] / MB:,.1f} of at most {status['bytesMax'] / MB:,.0f} MB in {status['folder']}"
     return ok(f"{'on' if status['isOn'] else 'off'}; {used}, kept for {count_noun(status['days'], 'day')}")
 
 
 def check_usage(installation: Installation) -> Finding:
+    """Warn if some of today's token usage could not be counted, or has no price."""
     try:
         rows = installation.call("usage.list", by=["workspace", "session", "model"], allWorkspaces=True)["rows"]
     except Unavailable:
         return ok("unknown, because no server answers")
-    if found := ["{session} in {workspace}: ".format(**row["group"]) + why for row in rows for why in row["unknown"]]:
+    uncounted = []
+    for row in rows:
+        group = row["group"]
+        uncounted += [f"{group['session']} in {group['workspace']}: {reason}" for reason in row["unknown"]]
+    if uncounted:
         fix = "let the agent save its sessions; on its machine, update claudebench and run claudebench init"
-        return warning(f"unknown today for {'; '.join(found[:5])}", fix)
+        return warning(f"unknown today for {'; '.join(uncounted[:5])}", fix)
     if models := sorted({row["group"]["model"] for row in rows if row["unpriced"]}):
         fix = f'set prices = "{models[0]}=INPUT/OUTPUT" (dollars for 1 M tokens) for the server, and restart it'
         return warning(f"no price for {', '.join(models[:5])}", fix, why="a budget in dollars omits such requests")
@@ -147,21 +170,26 @@ def check_store(installation: Installation) -> Finding:
         fix = "claudebench config show, to check redis_url" if is_external else "claudebench restart"
         return error(store.message, fix)
     if flaws := store.flaws:
-        return (error if flaws.keys() - {LATE_STREAMS} else warning)("; ".join(flaws), "; ".join(flaws.values()))
+        is_serious = any(flaw != LATE_STREAMS for flaw in flaws)
+        return Finding("error" if is_serious else "warning", "; ".join(flaws), fix="; ".join(flaws.values()))
     return ok(f"{store.engine} answers in {store.latency_ms:.1f} ms{note}")
 
 
 def check_durability(installation: Installation) -> Finding:
-    """Prefer the text of the server, whose options can differ from the settings here."""
+    """Report how much data a crash or a failover can lose."""
+    # Ask the server first, because its options can differ from the local settings.
     try:
         message = installation.health["durability"]
     except ClaudeBenchError:
-        if isinstance(store := installation.store, ClaudeBenchError):
+        store = installation.store
+        if isinstance(store, ClaudeBenchError):
             return warning("unknown, because the store does not answer")
         message = store.durability if store else describe_loss(installation.settings, [])
-    if FEW_REPLICAS in message and NO_AOF not in message:
+    if NO_AOF in message:
+        return warning(message, "set appendonly to yes in the store")
+    if FEW_REPLICAS in message:
         return error(message, "start the missing replica, or restart all servers with a lower --confirm-replicas")
-    return warning(message, "set appendonly to yes in the store") if NO_AOF in message else ok(message)
+    return ok(message)
 
 
 def check_clock(installation: Installation) -> Finding:
@@ -170,7 +198,7 @@ def check_clock(installation: Installation) -> Finding:
     if isinstance(installation.store, ClaudeBenchError):
         return warning("unknown, because the store does not answer")
     ahead_s = installation.store.clock_ahead_s
-    message = f"that of the store is {abs(ahead_s):.3f} s {'ahead' if ahead_s > 0 else 'behind'}"
+    message = f"the store's clock is {abs(ahead_s):.3f} s {'ahead' if ahead_s > 0 else 'behind'}"
     if abs(ahead_s) <= CLOCK_WARNING_S:
         return ok(message)
     return Finding(
