@@ -87,7 +87,7 @@ async def test_help_lists_the_main_commands(tmp_path: Path) -> None:
 
 async def test_every_command_has_help(tmp_path: Path) -> None:
     """The help of each command lists its options."""
-    commands = ("up", "demo", "server", "bench")
+    commands = ("up", "demo", "status", "bench")
     results = await asyncio.gather(*(run_command(tmp_path, command, "--help") for command in commands))
 
     assert [(each.code, each.err, "--json" in each.out) for each in results] == [(DONE, "", True)] * len(commands)

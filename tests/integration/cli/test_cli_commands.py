@@ -249,7 +249,7 @@ async def test_commands_are_listed(shell: Shell) -> None:
         ("task list --workspace oth/er", USAGE, "workspace"),
         ("task list --token-file /nowhere", USAGE, "/nowhere"),
         ("task list --url nowhere", USAGE, "http://127.0.0.1:7420"),
-        ("completion zhs", USAGE, "did you mean zsh?"),
+        ("config completion zhs", USAGE, "did you mean zsh?"),
         (f"task list --url {NOWHERE}", UNREACHABLE, "claudebench up"),
         (f"event tail --url {NOWHERE}", UNREACHABLE, "claudebench up --detach\n"),
     ],

@@ -68,11 +68,11 @@ async def test_verify_checks_all_workspaces(server: Server, tmp_path: Path) -> N
             await client.call("task.get", id=task["id"], archived=True, after=client.position)
     options = ("--url", server.url, "--token-file", str(server.data_dir / "token"))
     for group in ("record", "audit"):
-        assert (await run_command(tmp_path, group, "verify", *options)).code == 0
+        assert (await run_command(tmp_path, "data", group, "verify", *options)).code == 0
     with sqlite3.connect(server.data_dir / "record.db") as connection:
         connection.execute("DELETE FROM tasks WHERE workspace = 'other'")
         connection.execute("DELETE FROM audit WHERE workspace = 'other' AND seq = 1")
     for group in ("record", "audit"):
-        result = await run_command(tmp_path, group, "verify", *options)
+        result = await run_command(tmp_path, "data", group, "verify", *options)
         assert (result.code, "other" in result.out) == (1, True)
-        assert (await run_command(tmp_path, group, "verify", *options, "--workspace", "default")).code == 0
+        assert (await run_command(tmp_path, "data", group, "verify", *options, "--workspace", "default")).code == 0

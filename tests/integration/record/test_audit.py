@@ -34,7 +34,7 @@ async def operator(server: Server) -> AsyncIterator[RawClient]:
 async def cli(server: Server, *args: object) -> tuple[int, str, str]:
     """Run a command as the operator of a server, outside a repository."""
     access = ("--url", server.url, "--token-file", server.data_dir / "token")
-    is_local = "--file" in args or args[0] != "audit"
+    is_local = "--file" in args or args[:2] != ("data", "audit")
     result = await run_command(server.data_dir.parent, *args, *(() if is_local else access))
     return result.code, result.out, result.err
 
