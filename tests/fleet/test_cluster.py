@@ -20,7 +20,7 @@ from tests.integration.stream_clients import open_sse
 
 from claudebench.core.log.stream import CHECK_POSITION
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import create_connection
+from claudebench.core.store.factory import create_connection
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.testing import Store, eventually, serve

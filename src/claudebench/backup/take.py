@@ -16,9 +16,9 @@ from claudebench.backup.record_copy import copy_rows, copy_sqlite
 from claudebench.backup.store_copy import dump_keys, has_record, read_schema_version, save_snapshot
 from claudebench.core.record.database import DATABASE_NONE, DatabaseAddress
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.engine import StoreEngine, parse_engine
+from claudebench.core.store.factory import create_connection
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.core.telemetry.timestamps import now
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
 
+    from claudebench.core.store.connection import Connection
     from claudebench.settings import Settings
 
 TOKEN_FILE = "token"  # noqa: S105 - a file name

@@ -17,8 +17,8 @@ from claudebench.core.log import stream
 from claudebench.core.rollback.witness import Witness
 from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.disk_reserve import DiskReserve
+from claudebench.core.store.factory import create_connection
 from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_loss, find_flaws, read_infos
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from contextlib import AsyncExitStack
 
     from claudebench.core.cluster.servers import Servers
+    from claudebench.core.store.connection import Connection
     from claudebench.core.store.datadir import DataDir
     from claudebench.core.store.script import LuaScript
     from claudebench.settings import Settings

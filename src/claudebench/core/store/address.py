@@ -34,7 +34,7 @@ _REJECTIONS: Final = (ssl.SSLError, ConnectionResetError)
 
 @dataclass(frozen=True)
 class StoreAddress:
-    """A Unix socket, a host and port, or the `seeds` of Sentinel or a Cluster, with the credentials.
+    """The address and credentials of a store: a Unix socket, a host and port, or Sentinel or Cluster `seeds`.
 
     `service` is the name under which the Sentinels know the primary. The options have the names that redis-py uses.
     """
@@ -75,7 +75,11 @@ class StoreAddress:
         except (ValueError, KeyError):
             raise SettingsError(URL_FORM) from None
         options = dict(parse_qsl(parts.query.replace("+", "%2B"), keep_blank_values=True))
-        allowed = (*(TLS_OPTIONS if address.tls else ()), *(SENTINEL_OPTIONS if address.service else ()))
+        allowed: list[str] = []
+        if address.tls:
+            allowed += TLS_OPTIONS
+        if address.service:
+            allowed += SENTINEL_OPTIONS
         if options.keys() - allowed:
             raise SettingsError(
                 f"--redis-url has an option that does not apply; rediss takes {', '.join(TLS_OPTIONS)}, and Sentinel "
@@ -91,15 +95,18 @@ class StoreAddress:
         service = ""
         if kind == "sentinel":
             service, _, path = path.partition("/")
-        hosts = [urlsplit(f"//{unquote(each)}") for each in parts.netloc.rpartition("@")[2].split(",")]
-        seeds = tuple((each.hostname or "127.0.0.1", each.port or (26379 if service else 6379)) for each in hosts)
+        default_port = 26379 if service else 6379
+        _login, _, host_list = parts.netloc.rpartition("@")
+        hosts = [urlsplit(f"//{unquote(host)}") for host in host_list.split(",")]
+        seeds = tuple((host.hostname or "127.0.0.1", host.port or default_port) for host in hosts)
+        first_host, first_port = seeds[0]
         database = int(path or 0)
         is_valid = {"plain": len(seeds) == 1, "sentinel": bool(service), "cluster": database == 0}[kind]
         if scheme not in {"redis", "rediss"} or database < 0 or not is_valid:
             raise SettingsError(URL_FORM)
         return cls(
-            host=seeds[0][0],
-            port=seeds[0][1],
+            host=first_host,
+            port=first_port,
             username=unquote(parts.username or ""),
             password=unquote(parts.password or ""),
             database=database,
@@ -118,14 +125,14 @@ class StoreAddress:
         """The certificates for `rediss`. Raises `SettingsError` if a file cannot be used."""
         if not self.tls:
             return None
-        files = "ssl_ca_certs in --redis-url must be a readable PEM file with certificates"
+        hint = "ssl_ca_certs in --redis-url must be a readable PEM file with certificates"
         try:
             context = ssl.create_default_context(cafile=self.ssl_ca_certs or None)
-            files = "ssl_certfile and ssl_keyfile in --redis-url must be readable PEM files that match, not encrypted"
+            hint = "ssl_certfile and ssl_keyfile in --redis-url must be readable PEM files that match, not encrypted"
             if self.ssl_certfile or self.ssl_keyfile:
                 context.load_cert_chain(self.ssl_certfile, self.ssl_keyfile or None, password="")
         except OSError as error:
-            raise SettingsError(f"{files} ({error.strerror})") from None
+            raise SettingsError(f"{hint} ({error.strerror})") from None
         return context
 
     def explain(self, error: BaseException) -> str:
@@ -133,12 +140,9 @@ class StoreAddress:
         message = str(error) or "no reply in time"
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"its certificate is not trusted ({error.verify_message}); {TRUST_HINT}"
-        is_clear = isinstance(error, ClaudeBenchError) and error.data.get("reason") != "store"
-        if (
-            self.socket
-            or is_clear
-            or (isinstance(error, OSError) and error.errno and not isinstance(error, _REJECTIONS))
-        ):
+        names_its_cause = isinstance(error, ClaudeBenchError) and error.data.get("reason") != "store"
+        is_network_error = isinstance(error, OSError) and error.errno and not isinstance(error, _REJECTIONS)
+        if self.socket or names_its_cause or is_network_error:
             return message
         if not self.tls:
             return f"{message}; is it a Redis or Valkey without TLS?"
@@ -182,5 +186,6 @@ class StoreAddress:
 
     def __str__(self) -> str:
         if self.seeds:
-            return ",".join(f"{host}:{port}" for host, port in self.seeds) + (self.service and f"/{self.service}")
+            hosts = ",".join(f"{host}:{port}" for host, port in self.seeds)
+            return f"{hosts}/{self.service}" if self.service else hosts
         return self.socket or f"{self.host}:{self.port}/{self.database}"

@@ -49,7 +49,8 @@ def find_damage(path: Path) -> AofDamage | None:
         for _ in _commands(path):
             pass
     except hiredis.ProtocolError:
-        return AofDamage(path, _valid_ends(path)[0], path.stat().st_size)
+        valid_bytes, _ = _valid_ends(path)
+        return AofDamage(path, valid_bytes, path.stat().st_size)
     return None
 
 
@@ -57,7 +58,7 @@ def cut_incomplete_end(path: Path) -> None:
     """Move what follows the last complete command or transaction of a file to a new file beside it.
 
     Nothing is changed if the file ends with a complete line, or if further commands follow the damage: then only a
-    person can decide what to keep.
+    user can decide what to keep.
     """
     with path.open("r+b") as file:
         size = file.seek(0, os.SEEK_END)
@@ -92,8 +93,10 @@ def _find_end(path: Path, file: BinaryIO) -> int | None:
     with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         if len(content) > READ_MAX:  # too large to be parsed at each start: only zeros are cut
             return _end_without_zeros(content)
-        valid, damaged = _valid_ends(path)
-        return None if find_damage(path) and _COMMAND.search(content, damaged) else valid
+        transaction_end, command_end = _valid_ends(path)
+        if find_damage(path) and _COMMAND.search(content, command_end):
+            return None
+        return transaction_end
 
 
 def _end_without_zeros(content: mmap.mmap) -> int:
@@ -114,7 +117,10 @@ def _commands(path: Path) -> Iterator[list[bytes]]:
     """
     reader = hiredis.Reader()
     with path.open("rb") as file:
-        while file.tell() < READ_MAX and (chunk := file.read(CHUNK)):
+        while file.tell() < READ_MAX:
+            chunk = file.read(CHUNK)
+            if not chunk:
+                break
             reader.feed(chunk)
             while (command := reader.gets()) is not False:
                 if type(command) is not list or not command or type(command[0]) is not bytes:
@@ -124,16 +130,23 @@ def _commands(path: Path) -> Iterator[list[bytes]]:
 
 def _valid_ends(path: Path) -> tuple[int, int]:
     """Return the ends of the last complete transaction and of the last complete command before the damage."""
-    offset = 0
-    valid = 0
+    command_end = 0
+    transaction_end = 0
     in_transaction = False
     with suppress(hiredis.ProtocolError):
         for command in _commands(path):
-            offset += _encoded_size(command)
-            in_transaction = command[0] == MULTI or (in_transaction and command[0] != EXEC)
-            valid = valid if in_transaction else offset
-    return valid, offset
+            command_end += _encoded_size(command)
+            if command[0] == MULTI:
+                in_transaction = True
+            elif command[0] == EXEC:
+                in_transaction = False
+            if not in_transaction:
+                transaction_end = command_end
+    return transaction_end, command_end
 
 
 def _encoded_size(command: list[bytes]) -> int:
-    return 3 + len(str(len(command))) + sum(5 + len(str(len(word))) + len(word) for word in command)
+    """Return the size of a command in the Redis protocol, in bytes."""
+    header_size = 3 + len(str(len(command)))  # *COUNT\r\n
+    words_size = sum(5 + len(str(len(word))) + len(word) for word in command)  # $LENGTH\r\nWORD\r\n
+    return header_size + words_size

@@ -29,8 +29,8 @@ from claudebench.core.store.resp import (
     RECONNECT_MAX_S,
     RETRY_AFTER_MS,
     RespProtocol,
+    RunningClock,
 )
-from claudebench.core.store.running_clock import RunningClock
 from claudebench.core.store.script import ScriptError
 from claudebench.core.store.script_check import SCRIPT_CHECK
 from claudebench.core.telemetry.tracing import begin_span
@@ -56,32 +56,40 @@ log = logging.getLogger("claudebench.core.store")
 
 MIN_VERSION: Final = (7, 0)
 AWAY_AFTER_CHECKS: Final = 20  # at least a second, which is enough for an fsync or a busy core
-PREPARE_EVERY_S: Final = 0.01  # a text takes 1 ms
+PREPARE_EVERY_S: Final = 0.01  # the pause between two scripts; assembling one takes 1 ms
 CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
 _CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
 
 
 class ChangeObserver:
-    """What a connection needs from `core/rollback/witness.py`. This one, for tools, does nothing."""
+    """The interface through which a connection detects that the store has lost changes.
+
+    This base class does nothing, which is enough for tools. Servers use `Witness` in `core/rollback/witness.py`.
+    """
 
     def check(self, primary: Connection, workspace: str) -> object:
-        """Send the check of a workspace; when it has run, add the workspace to `primary.checked`."""
+        """Start checking a workspace for lost changes. Afterwards the workspace is added to `primary.checked`."""
 
     def check_again(self) -> None:
         """Check all workspaces again soon."""
 
     def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
-        """Remove the first changes as far as they have a reply, and remember their positions by workspace."""
+        """Pop the (workspace, reply) pairs whose reply has arrived, and record each workspace's log position."""
         changes.clear()
 
     async def reserve(self, workspace: str, number: int = 0) -> None:
-        """Return when a new task number, or in `_` that of a question, can be acknowledged. 0 is the newest task."""
+        """Record a new number before it is acknowledged, so that it is not issued again after a data loss.
+
+        It is a task number, or a question number in the workspace `_`. 0 stands for the newest task's number.
+        """
 
     async def testify(self, workspace: str, position: str, number: int) -> None:
         """Check a workspace against the last position and task number that the SQL record has."""
 
 
 class Connection:
+    """A pipelined connection to the store's primary, which reconnects automatically."""
+
     def __init__(
         self,
         address: StoreAddress,
@@ -164,7 +172,7 @@ class Connection:
 
     @asynccontextmanager
     async def timeout_when_away(self, at_most_s: float) -> AsyncIterator[None]:
-        """Like `asyncio.timeout`, but it expires earlier if the store `is_away`."""
+        """Limit a block to `at_most_s` seconds like `asyncio.timeout`, but time out earlier if the store `is_away`."""
         async with asyncio.timeout(at_most_s) as limit:
             watch = AwayWatch(self, lambda: None if limit.expired() else limit.reschedule(0))
             try:
@@ -186,7 +194,9 @@ class Connection:
         except LimitReached:
             return ""  # a full disk has a check of its own
         except ClaudeBenchError as error:
-            return (self._protocol is None and self._last_error) or str(error)
+            if self._protocol is None and self._last_error:
+                return self._last_error
+            return str(error)
         if online < self.confirm_replicas or self._confirmations.is_short:
             return f"--confirm-replicas is {self.confirm_replicas}, but fewer replicas confirm ({online} connected)"
         return ""
@@ -237,7 +247,10 @@ class Connection:
         return self._confirmations.hold(reply, workspace) if confirm and self._confirmations else reply
 
     def read_confirmed(self, script: LuaScript, workspace: str, *arguments: Argument) -> asyncio.Future[Any]:
-        """Like `run`, for a read that returns nothing that a failover can take back. Without replicas it is refused."""
+        """Run a read and delay its reply until replicas have the data, so that a failover cannot undo what it saw.
+
+        Raises `Unavailable` while too few replicas confirm.
+        """
         confirmations = self.at(workspace)._confirmations  # noqa: SLF001 - the same class
         if confirmations and confirmations.is_short:
             raise confirmations.error("not_done")
@@ -269,6 +282,7 @@ class Connection:
     def _run(
         self, script: LuaScript, text: ScriptText, workspace: str, arguments: CommandArguments, span_id: int
     ) -> asyncio.Future[Any]:
+        """Send one text of a script, preceded by the check for lost changes and the `ScriptCheck` if they are due."""
         if script.grows and self.is_disk_low():
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
         if workspace not in self.checked and (script.changes or workspace == "_") and self.is_up:
@@ -304,7 +318,7 @@ class Connection:
         self.scripts += tuple(scripts)
 
     async def prepare_scripts(self) -> None:
-        """Make the texts of all scripts, with pauses, so that calls do not wait for them."""
+        """Assemble the texts of all scripts in advance, pausing in between, so that no call has to wait for this."""
         for script in self.scripts:
             assert script.texts
             await asyncio.sleep(PREPARE_EVERY_S)
@@ -400,6 +414,7 @@ class Connection:
         return info
 
     async def _prepare(self, protocol: RespProtocol, info: dict[str, str]) -> None:
+        """Check that the store is new enough and can run scripts."""
         self.version = _parse_version(info)
         if self.version < MIN_VERSION:
             raise SettingsError(
@@ -409,6 +424,7 @@ class Connection:
             await protocol.load(script.plain)
 
     async def _serve(self, protocol: RespProtocol) -> None:
+        """Use a connected socket for all calls, and return when it is closed."""
         self._protocol = protocol
         self._has_connected = True
         self._last_error = ""
@@ -426,7 +442,7 @@ class Connection:
 
 
 class AwayWatch:
-    """Calls `on_away` at the first check that finds the store away, unless `timer` is cancelled before."""
+    """A timer that polls `Connection.is_away` and calls `on_away` once when it is true. Cancel `timer` to stop it."""
 
     def __init__(self, connection: Connection, on_away: Callable[[], object]) -> None:
         self._connection = connection
@@ -440,21 +456,13 @@ class AwayWatch:
             self.timer = asyncio.get_running_loop().call_later(CHECK_TIMEOUTS_EVERY_S, self._check)
 
 
-def create_connection(address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> Connection:
-    """Return a connection for any kind of address. The options are those of `Connection`."""
-    if address.kind != "cluster":
-        return Connection(address, scripts, **options)
-    from claudebench.core.store.shards import ShardRouter  # noqa: PLC0415 - few servers need it
-
-    return ShardRouter(address, scripts, **options)
-
-
 def parse_info(info: bytes) -> dict[str, str]:
     return dict(line.split(":", 1) for line in info.decode().splitlines() if ":" in line)
 
 
 def count_replicas(info: dict[str, str]) -> int:
-    return sum(name.startswith("slave") and "state=online" in value for name, value in info.items())
+    """Return the number of online replicas in the fields of `INFO replication`."""
+    return sum(1 for name, value in info.items() if name.startswith("slave") and "state=online" in value)
 
 
 def _parse_version(fields: dict[str, str]) -> tuple[int, ...]:

@@ -119,7 +119,7 @@ class DataDir:
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not self.path.stat().st_mode & GROUP_AND_OTHERS:
             return
-        names = {each.name for each in self.path.iterdir()}
+        names = {entry.name for entry in self.path.iterdir()}
         if names and names.isdisjoint(OWN_FILES):
             raise SettingsError(
                 f"Other users can enter {self.path}, and it contains other files; choose another --data-dir, or run: "
@@ -215,7 +215,8 @@ class DataDir:
         """
         try:
             written_by = json.loads((self.path / "engine.json").read_bytes())
-            name, version = ENGINE_NAMES[written_by["name"]], tuple(map(int, written_by["version"]))
+            name = ENGINE_NAMES[written_by["name"]]
+            version = tuple(map(int, written_by["version"]))
         except FileNotFoundError:
             return
         except (ValueError, KeyError, TypeError, IsADirectoryError) as error:
@@ -254,13 +255,16 @@ class DataDir:
             # engine.json is written after the manifest, so a first start that was killed does not fail here.
             was_used = (self.path / "engine.json").exists() or any(map(_has_data, folder.glob("appendonly.aof.*")))
             return [f"{APPEND_ONLY}/{MANIFEST}"] if was_used else []
-        names = [entry[1] for line in lines if (entry := _MANIFEST_ENTRY.match(line))]
+        names = [entry[1] for entry in map(_MANIFEST_ENTRY.match, lines) if entry]
         return [f"{APPEND_ONLY}/{name}" for name in names if not (folder / name).is_file()]
 
     def find_aof_damage(self) -> AofDamage | None:
         """Return the first damage in the append-only files. The store must not be running."""
         files = sorted((self.path / APPEND_ONLY).glob("appendonly.aof.*.incr.aof"), key=_file_number)
-        return next(filter(None, map(find_damage, files)), None)
+        for file in files:
+            if damage := find_damage(file):
+                return damage
+        return None
 
     def cut_incomplete_end(self) -> None:
         """Cut what a power loss left at the end of the newest append-only file. The store must not be running."""
@@ -301,7 +305,8 @@ def _now() -> str:
 
 
 def _in_use_message(path: Path, holder: dict[str, Any]) -> str:
-    address = f" at {url}" if (url := holder.get("url")) else ""
+    url = holder.get("url")
+    address = f" at {url}" if url else ""
     return (
         f"a server is already running{address} with the data of {path}; use it, stop it with "
         f"`claudebench stop --data-dir {path}`, or choose another --data-dir"

@@ -52,7 +52,7 @@ class FsyncThread:
         self._failed = False
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="append-only file sync", daemon=True)
-        self._synced: dict[str, tuple[int, int]] = {}
+        self._synced: dict[str, tuple[int, int]] = {}  # file name -> inode and size at its last sync
         self._synced_until_s = monotonic()
 
     @property

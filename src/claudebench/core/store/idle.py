@@ -26,14 +26,15 @@ WRITE_COUNT = "rdb_changes_since_last_save"  # a snapshot resets it, and so does
 
 
 class IdleState:
-    """Whether this server is idle. `rotation_s` is the time that a loop needs to visit all workspaces."""
+    """A tracker of whether this server is idle. `rotation_s` is the time that a loop needs to visit all workspaces."""
 
     def __init__(self) -> None:
         self.is_idle = False
         self.rotation_s = 0.0
         self.pause_s = DEFAULT_TIMEOUTS.idle_pause_s
         self._woken = asyncio.Event()
-        self._woken_s = self._busy_until_s = monotonic()
+        self._woken_s = monotonic()
+        self._busy_until_s = self._woken_s
         self._unchanged_s = (0.0, 0.0)  # the latest idle period, from the last write before it
         self._version: tuple[str | None, ...] = ()
         self._clock_offset_s = 0.0
@@ -48,17 +49,22 @@ class IdleState:
             self._woken = asyncio.Event()
 
     def observe(self, infos: Sequence[Mapping[str, str]], requested_s: float) -> None:
-        """Apply the `INFO` of each primary. With a store that hides its count of writes, the server is never idle."""
+        """Update the idle state from each primary's `INFO`, which was requested at the time `requested_s`.
+
+        If the store hides its count of writes, the server is never idle.
+        """
         names = (WRITE_COUNT, "rdb_last_save_time", "run_id", "total_error_replies")
         info = infos[0]
-        version = tuple(each.get(name) for each in infos for name in names)
+        version = tuple(primary_info.get(name) for primary_info in infos for name in names)
         offset_s = int(info.get("server_time_usec", 0)) / 1e6 - monotonic()
-        if version != self._version or WRITE_COUNT not in info or abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:
+        has_changed = version != self._version or WRITE_COUNT not in info
+        if has_changed or abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:
             self._version = version
             self._clock_offset_s = offset_s
             self.wake()
         elif requested_s >= self._busy_until_s:
-            self.is_idle, self._unchanged_s = True, (self._woken_s, requested_s)
+            self.is_idle = True
+            self._unchanged_s = (self._woken_s, requested_s)
 
     async def sleep(self, seconds: float, idle_s: float | None = None) -> None:
         """Sleep for `seconds`, or for up to `idle_s` [default: `pause_s`] as long as the server stays idle."""
@@ -74,4 +80,6 @@ class IdleState:
     def lag_s(self, read_at_s: float) -> float:
         """Return the age of the oldest write that a read of the store at this time may have missed."""
         from_s, until_s = self._unchanged_s
-        return monotonic() - (until_s if from_s <= read_at_s <= until_s else read_at_s)
+        if from_s <= read_at_s <= until_s:
+            return monotonic() - until_s  # nothing was written between the read and `until_s`
+        return monotonic() - read_at_s

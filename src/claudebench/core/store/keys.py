@@ -39,8 +39,13 @@ class Key:
         """
         value_of = dict(zip(self.parts, values, strict=True))
         pieces = re.split(r"{(\w+)}", self.tail)  # text and part names alternate
-        terms = [value_of[piece] if index % 2 else f"'{piece}'" for index, piece in enumerate(pieces) if piece]
-        return f"({' .. '.join(['K', *terms])})"
+        terms = ["K"]
+        for index, piece in enumerate(pieces):
+            if index % 2 == 1:
+                terms.append(value_of[piece])
+            elif piece:
+                terms.append(f"'{piece}'")
+        return f"({' .. '.join(terms)})"
 
 
 KEYS: dict[str, Key] = {
@@ -88,7 +93,7 @@ KEYS: dict[str, Key] = {
             "program has reported (MessagePack). The `result` of a pending task is its question; inspected: epoch in "
             "which its session was asked for the check",
         ),
-        Key("asking", "asking", "zset", "n -> n: the tasks that wait for the answer of a person"),
+        Key("asking", "asking", "zset", "n -> n: the tasks that wait for a user's answer"),
         Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),
         Key("ready", "ready:{sig}", "zset", "n -> rank: tasks that can be claimed and need the roles sig"),
         Key("sigs", "sigs", "hash", "sig -> size of ready:sig"),
@@ -225,7 +230,7 @@ KEYS: dict[str, Key] = {
             "hash",
             "under `_`: halted workspace or `*`, after `member/` for a member's own agents -> `ms[:person] reason`",
         ),
-        Key("haltends", "halt_ends", "hash", "under `_`: field of `halts` -> ms at which a person ended this halt"),
+        Key("haltends", "halt_ends", "hash", "under `_`: field of `halts` -> ms at which a user ended this halt"),
         Key(
             "haltevents",
             "halt_events",
@@ -310,7 +315,7 @@ KEYS: dict[str, Key] = {
             "question:{id}",
             "hash",
             "call (JSON), actor, member, session, state, reason; callHash, sessionHash, alwaysHash: of the calls that "
-            "an answer covers; answer, answeredMs, remembered: of a person; kept for a day after the answer",
+            "an answer covers; answer, answeredMs, remembered: of a user; kept for a day after the answer",
         ),
         Key("asked", "asked:{i}", "hash", "hash of a call of session i -> its question"),
         Key(

@@ -27,6 +27,8 @@ SCRIPTS = (TAKE, RENEW, RELEASE, SHOW)
 
 @dataclass(frozen=True, slots=True)
 class RoleLease:
+    """A lease on a role that `owner` has acquired. `term` is its fencing token."""
+
     role: str
     owner: str
     term: int
@@ -49,7 +51,8 @@ class RoleLeases:
     async def renew(self, lease: RoleLease, *, is_alone: bool = False) -> bool:
         """Extend a lease by its duration; return False if another process has taken it.
 
-        With `is_alone`, the duration counts from the first attempt of another process, and repeating writes nothing.
+        With `is_alone`, the lease has no end until another process tries to take it. Further renewals then write
+        nothing, so the server can become idle.
         """
         lease_ms = 0 if is_alone else lease.lease_ms
         try:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 LOOKUP = LuaScript(__package__, "lookup")
 NEXT_NUMBER = LuaScript(__package__, "next_number")
 SCRIPTS = (LOOKUP, NEXT_NUMBER)
-NUMBERS_MAX = 100  # for one name; a worker may have registered with it
+NUMBERS_MAX = 100  # how many numbers are tried, since a worker may have registered under the resulting name
 
 
 async def change_with_number(
@@ -30,7 +30,8 @@ async def change_with_number(
     The counter is in another cluster slot than the workspace. So the script first runs without a number, and refuses if
     it needs one. The sessions of `claudebench doctor` count apart, so that the user's first agent has number 1.
     """
-    counter = f"check {counter}" if origin.workspace == CHECK_WORKSPACE else counter
+    if origin.workspace == CHECK_WORKSPACE:
+        counter = f"check {counter}"
     number = ""
     for _ in range(NUMBERS_MAX):
         try:
@@ -46,7 +47,7 @@ async def change_with_number(
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """The values of a store by name."""
+    """A table of expiring values by name, which all workspaces share."""
 
     connection: Connection
     given_ms: Callable[[], str]

@@ -33,6 +33,8 @@ _pack = cast("Callable[[CommandArguments], bytes]", hiredis.pack_command)
 
 
 class PubSub:
+    """This process's channel subscriptions, which are renewed after a reconnect."""
+
     def __init__(self, address: StoreAddress) -> None:
         self._address = address
         self._handlers: dict[bytes, MessageHandler] = {}
@@ -53,7 +55,9 @@ class PubSub:
         name = channel.encode()
         if name in self._handlers:
             raise ValueError(f"there is already a subscription to the channel {channel}")
-        self._handlers[name], self._on_lost[name], self._confirmed[name] = on_message, on_lost, asyncio.Event()
+        self._handlers[name] = on_message
+        self._on_lost[name] = on_lost
+        self._confirmed[name] = asyncio.Event()
         self._has_subscriptions.set()
         if self._socket:
             self._socket.send("SUBSCRIBE", name)
@@ -87,13 +91,16 @@ class PubSub:
             await backoff.wait()
 
     async def _connect(self) -> None:
+        """Connect, subscribe, and receive messages until the socket is lost. Then notify the subscribers."""
         address = self._address
         socket = _PubSubProtocol(self._dispatch)
         try:
             async with asyncio.timeout(CONNECT_WITHIN_S):
                 await address.connect(socket)
-            for command in (*address.handshake_commands(), *(("SUBSCRIBE", name) for name in self._handlers)):
+            for command in address.handshake_commands():
                 socket.send(*command)
+            for name in self._handlers:
+                socket.send("SUBSCRIBE", name)
             self._socket = socket
             await self._keep_alive(socket)
         finally:
@@ -111,13 +118,17 @@ class PubSub:
 
     def _dispatch(self, reply: Any) -> None:
         match reply:
-            case [b"message", bytes(channel), bytes(data)] if on_message := self._handlers.get(channel):
-                on_message(data)
-            case [b"subscribe", bytes(channel), _] if confirmed := self._confirmed.get(channel):
-                confirmed.set()
+            case [b"message", bytes(channel), bytes(data)]:
+                if on_message := self._handlers.get(channel):
+                    on_message(data)
+            case [b"subscribe", bytes(channel), _]:
+                if confirmed := self._confirmed.get(channel):
+                    confirmed.set()
 
 
 class _PubSubProtocol(StoreSocket):
+    """A socket that passes each reply to `on_reply`, and closes itself after an error reply."""
+
     def __init__(self, on_reply: Callable[[Any], None]) -> None:
         super().__init__()
         self.last_received_s = monotonic()

@@ -26,7 +26,10 @@ _MARK: Final = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)"  # 
 
 
 class Confirmations:
-    """The confirmations for one socket. `is_short` holds from a failed wait until the replicas follow again."""
+    """A queue of one socket's replies that wait until enough replicas have the change.
+
+    `is_short` is true while too few replicas confirm: from a failed `WAIT` until the next successful one.
+    """
 
     def __init__(self, socket: RespProtocol, replicas: int, *, is_short: bool) -> None:
         self.is_short = is_short
@@ -68,18 +71,23 @@ class Confirmations:
             self._task = asyncio.create_task(self._confirm_all(), name="confirmations")
 
     async def _confirm_all(self) -> None:
+        """Confirm the waiting replies in batches. While too few replicas confirm, poll until they are back."""
         while self._waiting or (self.is_short and not self._socket.closed.done()):
-            waiting, workspaces, self._waiting, self._workspaces = self._waiting, self._workspaces, [], set()
+            waiting = self._waiting
+            workspaces = self._workspaces
+            self._waiting = []
+            self._workspaces = set()
             is_confirmed = await self._wait(workspaces)
             for reply, held in waiting:
                 self._settle(reply, held, is_confirmed=is_confirmed)
 
     async def _wait(self, workspaces: set[str]) -> bool:
+        """Write a marker, and return whether enough replicas received it, and thus all earlier writes, in time."""
         socket = self._socket
         if socket.closed.done():
             return False
         # One marker would do, but in a Cluster the slot of a workspace can be moving.
-        marks = [socket.send(("EVAL", _MARK, 1, prefix(each) + KEYS["marker"].tail)) for each in workspaces]
+        marks = [socket.send(("EVAL", _MARK, 1, prefix(workspace) + KEYS["marker"].tail)) for workspace in workspaces]
         *marked, count = await asyncio.gather(
             *marks, socket.send(("WAIT", self._replicas, WAIT_MS)), return_exceptions=True
         )
@@ -90,6 +98,7 @@ class Confirmations:
         return not self.is_short and b"OK" in marked
 
     def _settle(self, reply: asyncio.Future[Any], held: asyncio.Future[Any], *, is_confirmed: bool) -> None:
+        """Pass the store's reply on to the caller's future `held`, or fail that if replicas did not confirm."""
         error = reply.exception()
         if held.done():
             return

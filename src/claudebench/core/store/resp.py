@@ -8,7 +8,7 @@ import re
 import secrets
 from collections import deque
 from contextlib import suppress
-from time import perf_counter_ns
+from time import monotonic, perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import hiredis
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from claudebench.core.store.idle import IdleState
-    from claudebench.core.store.running_clock import RunningClock
     from claudebench.core.store.script import StoreFunction
     from claudebench.errors import Outcome
 
@@ -44,6 +43,7 @@ RECONNECT_MAX_S: Final = 0.5  # so that a restarted store is used again within h
 CHECK_TIMEOUTS_EVERY_S: Final = 0.05
 FLUSH_COMMANDS: Final = 8  # so that the store works on them while the server prepares the next ones
 SILENCE_S: Final = 0.5  # a reply that takes longer is overdue
+TURN_MAX_S: Final = 0.1  # the most that `RunningClock` advances between two ticks
 FUNCTION_VERSIONS_KEPT: Final = 4
 # Replies to a call of a script or function that did not start, and that works as EVAL.
 _is_missing = re.compile(r"NOSCRIPT|ERR Function not found$|NOPERM .* the 'fcall' command").match
@@ -71,6 +71,30 @@ _LOGIN_ERRORS: Final = {
     "ERR DB index": "the database number in redis_url does not exist",
     "ERR SELECT is not allowed": "it is a cluster, which has only database 0; change redis_url",
 }
+
+
+class RunningClock:
+    """A clock for the store's timeouts, which leaves out the time in which this process could not read replies.
+
+    After a process was suspended or busy, replies that came in time are still in its socket. By an ordinary clock, the
+    store would seem to be silent. A timer of the event loop must call `tick` more often than `TURN_MAX_S`.
+    """
+
+    def __init__(self, clock: Callable[[], float] = monotonic) -> None:
+        self._clock = clock
+        self._ticked_s = clock()
+        self.at_tick_s = 0.0
+
+    def tick(self) -> None:
+        self.at_tick_s = self.now_s()
+        self._ticked_s = self._clock()
+
+    def resume(self) -> None:
+        """Continue at the time of the last tick, after the timer was stopped."""
+        self._ticked_s = self._clock()
+
+    def now_s(self) -> float:
+        return self.at_tick_s + min(self._clock() - self._ticked_s, TURN_MAX_S)
 
 
 class PendingCall(msgspec.Struct, eq=False):
@@ -114,6 +138,8 @@ class StoreSocket(asyncio.Protocol):
 
 
 class RespProtocol(StoreSocket):
+    """A socket that pipelines commands, matches replies to calls by their order, and times out overdue calls."""
+
     def __init__(
         self,
         timeout_ns: int,
@@ -170,7 +196,8 @@ class RespProtocol(StoreSocket):
         """Call a script. `arguments` are those of EVAL after the text.
 
         The first call sends the text: to load all scripts at once would take 0.15 s of CPU time at each start.
-        Its function is called only after the store has accepted that, so no call waits for it or changes its place.
+        If the script also exists as a Redis function, that is loaded in the background and used once it is ready. So
+        no call waits for it, and calls keep their order.
         """
         if name := self._functions.get(script):
             return self.send(("FCALL", name, *arguments), script, arguments, span_id)
@@ -183,14 +210,19 @@ class RespProtocol(StoreSocket):
         return reply
 
     async def _load_function(self, script: ScriptText, function: StoreFunction) -> None:
-        """Load a function, and delete all versions of it but those that were loaded last."""
+        """Load a Redis function, and delete all but its `FUNCTION_VERSIONS_KEPT` most recently loaded versions."""
         with suppress(ClaudeBenchError):  # such as a missing permission, or a full memory
             await self.send(function.load_command())
             await self.send(("FCALL", function.name, 0))  # it has a permission of its own
             self._functions[script] = function.name
             libraries = await self.send(("FUNCTION", "LIST", "LIBRARYNAME", f"{function.family}*"))
-            others = sorted((_loaded_at(each), each[1]) for each in libraries if each[1] != function.name.encode())
-            for _, name in others[: 1 - FUNCTION_VERSIONS_KEPT]:
+            other_versions = []
+            for library in libraries:
+                _, name, *_ = library
+                if name != function.name.encode():
+                    other_versions.append((_loaded_at(library), name))
+            others_kept = FUNCTION_VERSIONS_KEPT - 1
+            for _, name in sorted(other_versions)[:-others_kept]:
                 await self.send(("FUNCTION", "DELETE", name))
 
     def send(
@@ -255,6 +287,7 @@ class RespProtocol(StoreSocket):
             self._transport.write(data)
 
     def _settle(self, call: PendingCall, reply: Any, now: int) -> None:
+        """Complete a call with its reply or error, unless it must be sent again. `now` is from `perf_counter_ns`."""
         error = None
         if isinstance(reply, hiredis.ReplyError):
             if call.refusal:
@@ -264,6 +297,7 @@ class RespProtocol(StoreSocket):
             self._on_error_reply(str(reply))
             error = _engine_error(str(reply))
         elif type(reply) is list and reply and type(reply[0]) is int and reply[0] < 0:
+            # A script reports an error as a list that starts with a negative code (`refuse.lua`).
             error = _script_error(reply)
         if call.script:
             call.script.latency.record((now - call.started_ns) // 1000)
@@ -284,7 +318,8 @@ class RespProtocol(StoreSocket):
             if self._functions.pop(script, None):  # the next call loads it again
                 self._loads.pop(script).cancel()
         elif script.is_keyed and script.function and str(reply).startswith(("OOM", "MISCONF")):
-            # A full store starts no function, not even to return the reply for a used key. A write would be too late.
+            # A full store starts no function, not even to return the stored reply for a used idempotency key. Look for
+            # that reply read-only, because a write would now run after later calls.
             command = "EVAL_RO"
             call.refusal = reply
         else:
@@ -295,8 +330,10 @@ class RespProtocol(StoreSocket):
         return True
 
     def _check_timeouts(self) -> None:
+        """Fail the overdue calls, close the socket if it has been silent for too long, and schedule the next check."""
         self._running.tick()
-        self.silent_checks += bool(self.calls)
+        if self.calls:
+            self.silent_checks += 1
         now = perf_counter_ns()
         running_s = self._running.now_s()
         for call in self.calls:
@@ -331,7 +368,7 @@ class RespProtocol(StoreSocket):
 
 
 def _loaded_at(library: list[Any]) -> bytes:
-    """Return the description of the first function in an entry of FUNCTION LIST."""
+    """Return when a library in the reply to FUNCTION LIST was loaded. The time is its function's description."""
     function = library[library.index(b"functions") + 1][0]
     return function[function.index(b"description") + 1] or b""
 
@@ -342,21 +379,24 @@ def _fail(call: PendingCall, error: ClaudeBenchError) -> None:
 
 
 def _script_error(reply: list[Any]) -> ClaudeBenchError:
+    """Convert a script's error reply `[code, message, name, value, ...]` to an API error."""
     try:
-        message, *pairs = (each.decode() if isinstance(each, bytes) else each for each in reply[1:])
+        message, *pairs = (value.decode() if isinstance(value, bytes) else value for value in reply[1:])
         return ERRORS_BY_CODE[reply[0]](message, **dict(zip(pairs[::2], pairs[1::2], strict=True)))
     except (KeyError, TypeError, ValueError):
         return unexpected_reply(f"an invalid error: {reply!r:.200}")
 
 
 def _engine_error(text: str) -> ClaudeBenchError:
+    """Convert an error reply of Redis or Valkey to an API error."""
     kind = text.split(" ", 1)[0]
     if kind == "OOM":
         return LimitReached("the memory of the store is full; raise max_memory or delete data", reason="memory")
     if kind == "MISCONF":
         return LimitReached("the store cannot write to its disk; free some space", reason="disk")
-    if message := next((message for start, message in _LOGIN_ERRORS.items() if text.startswith(start)), ""):
-        return Unavailable(f"{message} ({text})", retryAfterMs=RETRY_AFTER_MS, reason="login")
+    for start, message in _LOGIN_ERRORS.items():
+        if text.startswith(start):
+            return Unavailable(f"{message} ({text})", retryAfterMs=RETRY_AFTER_MS, reason="login")
     if kind in _RETRYABLE_ERRORS or text.startswith("ERR WAIT cannot be used with replica"):
         return Unavailable(f"the store is not ready: {text}", retryAfterMs=RETRY_AFTER_MS, reason=kind.lower())
     if kind == "WRONGTYPE":

@@ -38,7 +38,8 @@ async def check_schema_version(connection: Connection) -> None:
         IncompatibleStore: the store has a newer version, or one that cannot be migrated.
     """
     current, target = await connection.run(CHECK, NO_WORKSPACE, SCHEMA_VERSION, "")
-    if (newest := max(current, target)) > SCHEMA_VERSION:
+    newest = max(current, target)
+    if newest > SCHEMA_VERSION:
         raise IncompatibleStore(
             f"the store has the schema version {newest}, but this server supports only {SCHEMA_VERSION}; "
             "run `pip install --upgrade claudebench`"
@@ -67,8 +68,8 @@ async def _workspaces(connection: Connection) -> AsyncIterator[str]:
     """Yield every workspace of the store, possibly more than once. This scans all keys, so use it only at start."""
     async for keys in scan(connection, "cb:{*}:meta6"):
         for key in keys:
-            if found := _WORKSPACE_META.fullmatch(key):
-                yield found[1].decode()
+            if match := _WORKSPACE_META.fullmatch(key):
+                yield match[1].decode()
 
 
 async def scan(connection: Connection, pattern: str) -> AsyncIterator[list[bytes]]:

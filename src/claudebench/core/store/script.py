@@ -5,8 +5,8 @@ number) and `Returns`. Optional are `uses` (parts), `flags` (`allow-oom` lets it
 `Assessment` (the script of the 2025 system that it replaces). `KEYS`, `ARGV` and `uses` can be repeated to continue a
 line. Each argument becomes a local variable, each key `k_<name>`. Unused and undeclared names are errors.
 
-A part is looked up in `scripts/lib` of the own domain or package of `core`, then in `SHARED_PARTS`. So no script can
-include Lua of another domain, and no part of `core` that of any domain.
+A part is a Lua file that scripts include. It is looked up in `scripts/lib` of the script's domain or `core` package,
+then in `SHARED_PARTS`. So a script cannot include another domain's Lua, and `core` cannot include any domain's Lua.
 
 Scripts that change data have a second text, `keyed`, for calls with an idempotency key; it includes the part `once`.
 
@@ -59,7 +59,7 @@ class LuaSource:
     """One Lua file: its header fields and its body."""
 
     def __init__(self, name: str, text: str, keys: Mapping[str, Key] = KEYS) -> None:
-        """Parse and check `text`; `name` is that of the file, `keys` are the keys that it can use.
+        """Parse and check `text`. `name` is the file's name without `.lua`, and `keys` are the keys that it can use.
 
         Raises:
             ScriptError: the file is invalid.
@@ -69,7 +69,8 @@ class LuaSource:
         self._keys = keys
         self.header: dict[str, str] = {}
         for match in filter(None, map(_HEADER.match, text.splitlines())):
-            self.header[match[1]] = f"{self.header.get(match[1], '')} {match[2]}".strip()
+            field, value = match.groups()
+            self.header[field] = f"{self.header.get(field, '')} {value}".strip()  # a repeated field continues
         self.body = "\n".join(line for line in text.splitlines() if not line.startswith("--"))
         self._validate()
         self.body = _KEY.sub(self._expand_key, self.body)
@@ -83,8 +84,12 @@ class LuaSource:
         chunks: list[LuaChunk] = []
         lines = iter(self.body.splitlines())
         for line in lines:
-            text = f"{chunks.pop().text}\ndo" if line == "do" and chunks else line
-            if line == "do" or (line.startswith("local function ") and not line.endswith(" end")):
+            text = line
+            if line == "do" and chunks:
+                declaration = chunks.pop()
+                text = f"{declaration.text}\ndo"
+            opens_function = line.startswith("local function ") and not line.endswith(" end")
+            if line == "do" or opens_function:
                 text += "".join(f"\n{body_line}" for body_line in _function_body(lines))
             chunks.append(LuaChunk(_defined_names(text), text))
         return chunks
@@ -106,8 +111,10 @@ class LuaSource:
             raise ScriptError(f"{self.name}.lua: unknown keys {sorted(unknown)}")
 
     def _expand_key(self, match: re.Match[str]) -> str:
-        key = self._keys[match[1]]
-        parts = [part.strip() for part in match[2].split(",")] if match[2] else []
+        """Return the Lua expression that replaces a key reference such as `k_task(n)`."""
+        name, arguments = match.groups()
+        key = self._keys[name]
+        parts = [part.strip() for part in arguments.split(",")] if arguments else []
         try:
             return key.lua(parts)
         except ValueError:
@@ -115,7 +122,9 @@ class LuaSource:
 
 
 class StoreFunction:
-    """A script as a library with one function, for FCALL. Both have the `name`: `family` and a hash of the code.
+    """A script packaged as a Redis library with one function, for FCALL.
+
+    The library and the function are both called `name`, which is `family` followed by a hash of the code.
 
     The parts define their Lua functions when the library is loaded, so the variables that these use belong to the
     library. Each call assigns all of them before it can read one, and so sees nothing of an earlier call.
@@ -123,7 +132,7 @@ class StoreFunction:
     """
 
     def __init__(self, title: str, chunks: list[LuaChunk], flags: list[str]) -> None:
-        """`chunks` are those of the script, the last of which is its body.
+        """Build the library's code from a script's chunks. The last chunk is the script's body.
 
         Raises:
             ScriptError: a name is defined twice. The second definition would receive the assignments of both.
@@ -131,27 +140,33 @@ class StoreFunction:
         names = [name for chunk in chunks for name in chunk.names]
         if len(names) > len(set(names)):
             raise ScriptError(f"{title} and its parts define {max(names, key=names.count)} twice; rename one")
-        once = ["local KEYS, ARGV"]
+        at_load = ["local KEYS, ARGV"]
         constants = list[str]()
-        each_call = list[str]()
+        per_call = list[str]()
         for chunk in chunks:
             declaration = f"local {', '.join(chunk.names)}"
             if not chunk.names:
-                each_call.append(chunk.text)
+                per_call.append(chunk.text)
             elif chunk.text.startswith("local function "):
-                once.append(chunk.text)
+                at_load.append(chunk.text)
             else:
-                once.append(declaration)
-                rest = chunk.text.removeprefix(declaration)
-                assignment = ", ".join(chunk.names) + (rest if rest.lstrip(" ").startswith("=") else f" = nil{rest}")
-                # Apart, because a Lua function can use only 60 variables from outside.
-                (constants if _CONSTANTS.fullmatch(chunk.text) else each_call).append(assignment)
+                # A variable is declared when the library is loaded, and assigned by every call.
+                at_load.append(declaration)
+                initialiser = chunk.text.removeprefix(declaration)
+                if not initialiser.lstrip(" ").startswith("="):
+                    initialiser = f" = nil{initialiser}"
+                assignment = ", ".join(chunk.names) + initialiser
+                # Constants are set in a separate function, because a Lua function can have only 60 upvalues.
+                if _CONSTANTS.fullmatch(chunk.text):
+                    constants.append(assignment)
+                else:
+                    per_call.append(assignment)
         begin = ["if not keys[1] then return 1 end", "KEYS, ARGV = keys, arguments", "set_constants()"]
         self._code = "\n".join(
             [
-                *once,
+                *at_load,
                 *("local function set_constants()", *constants, "end"),
-                *("local function run_script(keys, arguments)", *begin, *each_call, "end"),
+                *("local function run_script(keys, arguments)", *begin, *per_call, "end"),
                 f"local flags = {{{', '.join(map(repr, flags))}}}",
             ]
         )
@@ -170,7 +185,7 @@ class StoreFunction:
 
 
 class ScriptText:
-    """The text of a script as it is sent to the store, with its hash. `is_keyed` is for the text `keyed`."""
+    """The text of a script as it is sent to the store, with its hash. With `is_keyed`, it takes an idempotency key."""
 
     def __init__(self, text: str, latency: Histogram, *, is_keyed: bool = False, title: str = "script") -> None:
         self.text = text
@@ -188,7 +203,8 @@ class ScriptText:
         """
         checked = self._checked.get(check)
         if checked is None:
-            checked = self._checked[check] = ScriptText(_put_first(check, self), self.latency, title=self.title)
+            checked = ScriptText(_prepend_check(check, self), self.latency, title=self.title)
+            self._checked[check] = checked
         return checked
 
 
@@ -226,7 +242,7 @@ class LuaScript:
         """
         script = cls.__new__(cls)
         script._load(domain, source, SHARED_PARTS[0])  # noqa: SLF001 - the same class
-        assert script.texts  # are checked, too
+        assert script.texts  # assembling the texts checks them, too
         return script
 
     def _load(self, domain: str, source: LuaSource, own_parts: str) -> None:
@@ -246,10 +262,12 @@ class LuaScript:
 
     @cached_property
     def plain(self) -> ScriptText:
+        """The text for calls without an idempotency key."""
         return self._make_text(is_keyed=False)
 
     @cached_property
     def keyed(self) -> ScriptText | None:
+        """The text for calls with an idempotency key; None if the script does not change data."""
         return self._make_text(is_keyed=True) if self.changes else None
 
     def _make_text(self, *, is_keyed: bool) -> ScriptText:
@@ -289,7 +307,9 @@ class LuaScript:
         Raises:
             TypeError: the header declares another number.
         """
-        required = len(self.argv) - self.variadic
+        required = len(self.argv)
+        if self.variadic:
+            required -= 1  # `...` is not an argument
         if count < required or (count > required and not self.variadic):
             raise TypeError(f"{self.title} takes {' '.join(self.argv)}, not {count} arguments")
 
@@ -313,6 +333,7 @@ def _find_part(name: str, own_parts: str) -> tuple[LuaSource, str]:
 
 
 def _defined_names(line: str) -> list[str]:
+    """Return the names that a Lua `local` statement defines; none for any other statement."""
     match = _DEFINITION.match(line)
     return (match["function"] or match["variables"]).split(", ") if match else []
 
@@ -342,6 +363,7 @@ def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[
 
 @cache  # most scripts have the same blocks
 def _conditional_block(part: LuaSource, folder: str, defined: frozenset[str]) -> LuaChunk:
+    """Return a part and the parts that it uses, wrapped in an `if` with the condition of its `when` header."""
     block, _ = _drop_unused([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
     return LuaChunk([], f"if {part.header['when']} then\n{_join(block)}\nend")
 
@@ -357,33 +379,48 @@ def _join(chunks: list[LuaChunk]) -> str:
 
 def _drop_unused(chunks: list[LuaChunk]) -> tuple[list[LuaChunk], set[str]]:
     """Return the chunks without unused definitions, and the identifiers in them."""
-    kept: list[LuaChunk] = []
+    needed: list[LuaChunk] = []
     used: set[str] = set()
+    # In Lua a definition precedes its uses, so one backward pass finds all that are needed.
     for chunk in reversed(chunks):
         if not chunk.names or not used.isdisjoint(chunk.names):
-            kept.append(chunk)
+            needed.append(chunk)
             used |= _identifiers(chunk.text)
-    return kept[::-1], used
+    return needed[::-1], used
 
 
 def _assemble(source: LuaSource, own_parts: str, *, keyed: bool) -> list[LuaChunk]:
+    """Return a script's complete code: variables for its arguments, the parts that it uses, and its body."""
     arguments = [word for word in source.header_words("ARGV") if word != "..."]
-    arguments += IDEMPOTENCY_ARGUMENTS if keyed else []
-    values = ", ".join(f"ARGV[{number}]" for number in range(1, len(arguments) + 1))
-    head = ["local K = KEYS[1]", *([f"local {', '.join(arguments)} = {values}"] if arguments else [])]
-    parts = _include_parts([*source.header_words("uses"), *(["once"] if keyed else [])], own_parts, set())
-    chunks, used = _drop_unused([*parts, LuaChunk([], _wrap_idempotent(source.body) if keyed else source.body)])
+    part_names = source.header_words("uses")
+    body = source.body
+    if keyed:
+        arguments += IDEMPOTENCY_ARGUMENTS
+        part_names.append("once")
+        body = _wrap_idempotent(body)
+    head = ["local K = KEYS[1]"]
+    if arguments:
+        values = ", ".join(f"ARGV[{number}]" for number in range(1, len(arguments) + 1))
+        head.append(f"local {', '.join(arguments)} = {values}")
+    parts = _include_parts(part_names, own_parts, set())
+    chunks, used = _drop_unused([*parts, LuaChunk([], body)])
     if unused := [name for name in arguments if name not in used and name != "given_ms"]:
         raise ScriptError(f"{source.name}.lua does not use its argument {unused[0]}")
     return [*(LuaChunk(_defined_names(line), line) for line in head), *chunks]
 
 
 def _wrap_idempotent(body: str) -> str:
+    """Wrap a Lua body so that it runs once for an idempotency key, and repeated calls get the stored reply."""
     return f"local kept = kept_reply()\nif kept then return kept end\nreturn keep_reply((function()\n{body}\nend)())"
 
 
-def _put_first(check: LuaScript, script: ScriptText) -> str:
-    flags, text = script.text.split("\n", 1) if script.text.startswith("#!") else ("", script.text)
+def _prepend_check(check: LuaScript, script: ScriptText) -> str:
+    """Return Lua code that runs `check`, and then `script` unless the check refuses."""
+    flags = ""
+    text = script.text
+    if text.startswith("#!"):  # this line must stay first
+        flags, text = text.split("\n", 1)
+    # The check's arguments are at the end of ARGV. They are removed, so that the script sees only its own.
     values = ", ".join(f"table.remove(ARGV, #ARGV - {after})" for after in reversed(range(len(check.argv))))
     unless_stored = f" and redis.call('HEXISTS', KEYS[1] .. '{KEYS['idem'].tail}', ARGV[#ARGV - 1]) == 0"
     return f"""{flags}

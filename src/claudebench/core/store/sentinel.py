@@ -28,7 +28,7 @@ _ERRORS: Final = (OSError, hiredis.HiredisError, SettingsError)
 
 
 class Sentinels(NamedTuple):
-    """`service` is the name under which they know the primary."""
+    """The addresses and credentials of a store's Sentinels. `service` is their name for the primary."""
 
     seeds: tuple[tuple[str, int], ...]
     service: str
@@ -39,6 +39,8 @@ class Sentinels(NamedTuple):
 
 
 class Primary(NamedTuple):
+    """The primary that a Sentinel reports. A higher configuration `epoch` is newer."""
+
     epoch: int
     node: tuple[str, int]
 
@@ -58,6 +60,8 @@ async def follow_primary(sentinels: Sentinels, socket: StoreSocket) -> tuple[str
 
 
 async def _find_primary(sentinels: Sentinels) -> Primary:
+    """Query all Sentinels at once, and return the primary with the highest epoch among the first replies."""
+
     async def ask(seed: tuple[str, int]) -> Primary | Exception:
         try:
             async with aclosing(_poll(sentinels, seed)) as replies:
@@ -75,19 +79,23 @@ async def _find_primary(sentinels: Sentinels) -> Primary:
     finally:
         for task in tasks:
             task.cancel()
-    if found := [each for each in results if isinstance(each, Primary)]:
-        return max(found)
-    errors = [each for each in results if isinstance(each, Exception)]
-    refusal = next((each for each in errors if isinstance(each, SettingsError)), None)
-    raise refusal or Unavailable(f"no Sentinel replies ({sentinels.explain(errors[0])})", reason="sentinel")
+    primaries = [result for result in results if isinstance(result, Primary)]
+    if primaries:
+        return max(primaries)
+    errors = [result for result in results if isinstance(result, Exception)]
+    for error in errors:
+        if isinstance(error, SettingsError):
+            raise error
+    raise Unavailable(f"no Sentinel replies ({sentinels.explain(errors[0])})", reason="sentinel")
 
 
 async def _watch(sentinels: Sentinels, seed: tuple[str, int], primary: Primary, socket: StoreSocket) -> None:
+    """Poll one Sentinel until cancelled, and close `socket` when it reports a newer primary."""
     while True:
         with suppress(*_ERRORS):
             async with aclosing(_poll(sentinels, seed)) as replies:
-                async for named in replies:
-                    if named.epoch > primary.epoch and named.node != primary.node:
+                async for reported in replies:
+                    if reported.epoch > primary.epoch and reported.node != primary.node:
                         socket.abort()
         await asyncio.sleep(POLL_EVERY_S)
 

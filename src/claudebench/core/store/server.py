@@ -85,7 +85,7 @@ class EmbeddedStore:
 
     @property
     def engine(self) -> StoreEngine:
-        """The running engine. That of an adopted store can differ from the installed one."""
+        """The running engine. An adopted store's engine can differ from the installed one."""
         assert self._running_engine, "call start first"
         return self._running_engine
 
@@ -102,11 +102,15 @@ class EmbeddedStore:
             SettingsError: data files are missing.
             Unavailable: the store ended, or was not ready within 60 s.
         """
-        engine = self._engine = self._engine or find_engine()
+        engine = self._engine or find_engine()
+        self._engine = engine
         self.data_dir.check_engine(engine)
         orphan = await self._find_orphan()
         try:
-            await (self._adopt(orphan) if orphan else self._start_new(engine))
+            if orphan:
+                await self._adopt(orphan)
+            else:
+                await self._start_new(engine)
             self.reserve.check()
             if self.durability == "everysec":
                 fsync_thread = FsyncThread(self.data_dir.path / APPEND_ONLY, self.reserve.check)
@@ -172,7 +176,8 @@ class EmbeddedStore:
         """
         expected = self.data_dir.store_process
         loop = asyncio.get_running_loop()
-        self.socket_path = Path(expected.socket) if expected else self.socket_path
+        if expected:
+            self.socket_path = Path(expected.socket)
         deadline = loop.time() + ORPHAN_ANSWERS_WITHIN_S
         while loop.time() < deadline:
             is_locked = self.data_dir.is_store_running()
@@ -189,11 +194,13 @@ class EmbeddedStore:
         raise IncompatibleStore(_unresponsive_message(expected.pid if expected else None, self.socket_path))
 
     async def _adopt(self, orphan: RunningStore) -> None:
+        """Take over the store that a killed server left running, and apply this server's settings to it."""
         import psutil  # noqa: PLC0415 - 15 ms of CPU, and few starts adopt a store
 
         with suppress(psutil.NoSuchProcess):  # `_wait_until_ready` reports a store that has just ended
             self._orphan = psutil.Process(orphan.pid)
-        self.pid, self._running_engine = orphan.pid, orphan.engine
+        self.pid = orphan.pid
+        self._running_engine = orphan.engine
         self.data_dir.set_store_socket(self.socket_path)
         self.data_dir.set_store_process(orphan.pid, orphan.run_id)
         await self._wait_until_ready()
@@ -361,9 +368,9 @@ def _closing(fd: int) -> Iterator[int]:
         os.close(fd)
 
 
-def _same_folder(one: Path, other: Path) -> bool:
+def _same_folder(folder: Path, other: Path) -> bool:
     with suppress(OSError):
-        return one.samefile(other)
+        return folder.samefile(other)
     return False
 
 

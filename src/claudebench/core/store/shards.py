@@ -52,7 +52,8 @@ class Shard(Connection):
         self.idle = router.idle
         self.has_checks = True
         self.on_change = lambda name: router.on_change(name)  # noqa: PLW0108 - it is set later
-        self.is_cluster = self._has_connected = True  # so it retries after any error
+        self.is_cluster = True
+        self._has_connected = True  # so it retries after any error
 
     async def open(self, timeout_s: float = 10.0) -> None:
         """Keep connected until `close`, and wait for the first connection for up to `timeout_s` seconds."""
@@ -66,13 +67,14 @@ class Shard(Connection):
         with suppress(ClaudeBenchError):
             if not problem and b"cluster_state:ok" not in await self.command("CLUSTER", "INFO"):
                 problem = "it reports that the Cluster is down"
-        return problem and f"shard {self.address.host}:{self.address.port}: {problem}"
+        return f"shard {self.address.host}:{self.address.port}: {problem}" if problem else ""
 
     async def _connect(self) -> RespProtocol:
         if self._workspace:
             self.address = self._router.at(self._workspace).address
         protocol = await super()._connect()
-        self._router.generation += not self._workspace
+        if not self._workspace:
+            self._router.generation += 1
         return protocol
 
     def _on_error_reply(self, text: str) -> None:
@@ -86,7 +88,10 @@ class Shard(Connection):
 
 
 class ShardRouter(Connection):
-    """Has no socket of its own. `generation` also changes with the topology. It is silent while any primary is."""
+    """A connection to a Cluster, which forwards each call to the `Shard` that has its workspace.
+
+    It has no socket of its own, and counts as silent while any primary is. `generation` also changes with the topology.
+    """
 
     def __init__(self, address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> None:
         super().__init__(address, scripts, **options)
@@ -98,7 +103,7 @@ class ShardRouter(Connection):
         self._primaries: list[Connection] = []
         self._slots: list[Connection] = [Shard(self, address)] * SLOTS  # never connected: the slot has no node
         self._numbers = count()
-        self._last_calls: dict[int, tuple[int, Connection]] = {}  # by slot
+        self._last_calls: dict[int, tuple[int, Connection]] = {}  # slot -> number and shard of its latest call
         self._resends: list[Callable[[], None]] = []
         self.is_stale = asyncio.Event()
         self.ask_first: StoreAddress | None = None
@@ -115,21 +120,21 @@ class ShardRouter(Connection):
 
     @property
     def waiting_calls(self) -> int:
-        return sum(each.waiting_calls for each in self._primaries)
+        return sum(primary.waiting_calls for primary in self._primaries)
 
     @property
     def is_up(self) -> bool:
-        return all(each.is_up for each in self._primaries)
+        return all(primary.is_up for primary in self._primaries)
 
     def is_silent(self, after_s: float) -> bool:
-        return any(each.is_silent(after_s) for each in self._primaries)
+        return any(primary.is_silent(after_s) for primary in self._primaries)
 
     @property
     def is_away(self) -> bool:
-        return any(each.is_away for each in self._primaries)
+        return any(primary.is_away for primary in self._primaries)
 
     def was_silent(self, within_s: float) -> bool:
-        return any(each.was_silent(within_s) for each in self._primaries)
+        return any(primary.was_silent(within_s) for primary in self._primaries)
 
     async def open(self, timeout_s: float = 10.0) -> None:
         """Connect to all primaries; see `Connection.open`."""
@@ -141,18 +146,19 @@ class ShardRouter(Connection):
                 while not self.is_up:  # noqa: ASYNC110
                     await asyncio.sleep(READ_PAUSE_S)
         except BaseException as error:
-            reason = "; ".join([await each.problem() for each in self._primaries if not each.is_up]) or self._last_error
+            problems = [await primary.problem() for primary in self._primaries if not primary.is_up]
+            reason = "; ".join(problems) or self._last_error
             await self.close()
             if not isinstance(error, TimeoutError):
                 raise
             message = f"cannot connect to the Cluster at {self.address}: {reason}"
             raise Unavailable(message, reason="store") from None
-        self.version = min(each.version for each in self._primaries)
+        self.version = min(shard.version for shard in self._primaries)
         self.generation = 1
 
     async def close(self) -> None:
         await super().close()
-        await asyncio.gather(*(each.close() for each in self._shards.values()))
+        await asyncio.gather(*(shard.close() for shard in self._shards.values()))
         self._resend_all()
 
     def run(self, script: LuaScript, workspace: str, *arguments: Argument, **options: Any) -> asyncio.Future[Any]:
@@ -166,13 +172,15 @@ class ShardRouter(Connection):
 
         `PUBLISH` returns at least 1, because a node does not count the receivers on other nodes.
         """
-        names = (each.decode("latin-1") if isinstance(each, bytes) else str(each) for each in command)
+        names = (word.decode("latin-1") if isinstance(word, bytes) else str(word) for word in command)
         key = next((name for name in names if name.startswith("cb:{")), "")
+        workspace, _, _ = key[4:].partition("}")  # a key starts with `cb:{WORKSPACE}`
         if key and command[0] != "PUBLISH":
-            return self._route(key[4:].partition("}")[0], lambda shard: shard.command(*command))
+            return self._route(workspace, lambda shard: shard.command(*command))
         # The same node for each message of a channel, so that they keep their order.
-        preferred = self.at(key[4:].partition("}")[0] or NO_WORKSPACE)
-        reply = next((each for each in (preferred, *self._primaries) if each.is_up), preferred).command(*command)
+        preferred = self.at(workspace or NO_WORKSPACE)
+        target = next((shard for shard in (preferred, *self._primaries) if shard.is_up), preferred)
+        reply = target.command(*command)
         return asyncio.ensure_future(_at_least_one(reply)) if key else reply
 
     def _route(self, workspace: str, send: Send) -> asyncio.Future[Any]:
@@ -181,6 +189,11 @@ class ShardRouter(Connection):
         return result
 
     def _attempt(self, result: asyncio.Future[Any], send: Send, slot: int, number: int) -> None:
+        """Send a call to the shard that has `slot`, and put its reply into `result`. `number` orders the calls.
+
+        After `MOVED`, the call is sent again once the topology has been read. It fails instead if the slot's shard is
+        still the same, or if a later call has already gone to the new shard.
+        """
         shard = self._slots[slot]
 
         def on_reply(reply: asyncio.Future[Any]) -> None:
@@ -217,11 +230,13 @@ class ShardRouter(Connection):
             resend()
 
     async def _follow_topology(self) -> None:
+        """Keep the topology current, and close the connections to former primaries, until cancelled."""
         for check in count(1):
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_EVERY_S):  # `wait_for` can swallow a cancellation in Python 3.11
                     await self.is_stale.wait()
-            if self.is_stale.is_set() or not check % READ_EVERY_CHECKS or self.is_silent(SILENCE_S):
+            is_read_due = check % READ_EVERY_CHECKS == 0
+            if self.is_stale.is_set() or is_read_due or self.is_silent(SILENCE_S):
                 self.is_stale.clear()
                 await self._read_topology()
                 self._resend_all()
@@ -233,16 +248,19 @@ class ShardRouter(Connection):
                     self.address.close_sockets()  # subscriptions: the node may be about to leave the Cluster
 
     async def _read_topology(self) -> bool:
-        """Apply the view of the first node that replies; return False if none does."""
-        silent = [each.address for each in self._primaries if each.is_silent(SILENCE_S)]
-        first = self.ask_first
+        """Read and apply the slot assignment of the first node that replies; return False if none does."""
+        silent = [primary.address for primary in self._primaries if primary.is_silent(SILENCE_S)]
+        preferred = self.ask_first
         self.ask_first = None
-        for node in sorted(self._nodes.values(), key=lambda each: (each in silent, each != first, random.random())):  # noqa: S311
+        # The preferred node comes first, silent nodes last, and the others in random order.
+        nodes = sorted(self._nodes.values(), key=lambda node: (node in silent, node != preferred, random.random()))  # noqa: S311
+        for node in nodes:
             protocol = self._new_protocol()
             try:
                 async with asyncio.timeout(READ_WITHIN_S):
                     await self._open_socket(protocol, node)
-                    if not (reply := await protocol.send(("CLUSTER", "SLOTS"))):  # it is new, or was removed
+                    reply = await protocol.send(("CLUSTER", "SLOTS"))
+                    if not reply:  # the node is new, or was removed
                         raise ConnectionError(errno.ENODATA, f"{node} knows of no slots")
             except CONNECT_ERRORS as error:
                 if isinstance(error, SettingsError) and not self._primaries:
@@ -256,26 +274,33 @@ class ShardRouter(Connection):
         return False
 
     async def _apply(self, reply: list[Any], default_host: str) -> None:
+        """Update the known nodes and the routing table from a reply to `CLUSTER SLOTS`; connect to new primaries."""
+
         def address(host: bytes | None, port: int, *_: object) -> StoreAddress:
             node = (host.decode() if host else default_host, port)
             return self._nodes.setdefault(node, self.address.node(*node))
 
-        nodes = [[address(*node) for node in each[2:]] for each in reply]
-        members = [(each.host, each.port) for group in nodes for each in group]
+        ranges = []
+        members = []
+        for first, last, *node_entries in reply:
+            primary, *replicas = (address(*entry) for entry in node_entries)
+            ranges.append((first, last, primary))
+            members += [(node.host, node.port) for node in (primary, *replicas)]
         self._nodes = {node: self._nodes[node] for node in (*self.address.seeds, *members)}
-        ranges = sorted((first, last, group[0]) for (first, last, *_), group in zip(reply, nodes, strict=True))
+        ranges.sort()
         if ranges == self._ranges:
             return
         primaries = dict.fromkeys(node for *_, node in ranges)
-        new = {node: Shard(self, node, **self._options) for node in primaries if node not in self._shards}
-        self._shards |= new
-        await asyncio.gather(*(each.open(SILENCE_S) for each in new.values()))  # else calls to them would fail
+        added = {node: Shard(self, node, **self._options) for node in primaries if node not in self._shards}
+        self._shards |= added
+        await asyncio.gather(*(shard.open(SILENCE_S) for shard in added.values()))  # else calls to them would fail
         for first, last, node in ranges:
             self._slots[first : last + 1] = [self._shards[node]] * (last + 1 - first)
-        self._ranges, self._primaries = ranges, [self._shards[node] for node in primaries]
-        for each in self._primaries:
-            each.witness = self.witness
-        self.address.nodes[:] = [(each.host, each.port) for each in primaries]
+        self._ranges = ranges
+        self._primaries = [self._shards[node] for node in primaries]
+        for shard in self._primaries:
+            shard.witness = self.witness
+        self.address.nodes[:] = [(node.host, node.port) for node in primaries]
         self.generation += 1
 
 

@@ -37,7 +37,7 @@ ACTIVE_S = 10.0
 LOAD_WITHIN_S = 0.25  # a hook may be waiting
 IDLE_PER_S = 10
 WORKSPACES_MAX = 50
-"""Of more workspaces, commands for all of them read those that changed last."""
+"""A command for all workspaces reads at most this many: those that changed last."""
 AllWorkspaces = Annotated[bool, Meta(description=f"Include the {WORKSPACES_MAX} workspaces that changed last")]
 """The parameter of a command that can read several workspaces, see `Workspaces.select`."""
 CHECK_WORKSPACE = "setup-check"
@@ -65,7 +65,8 @@ class Workspaces:
         now_s = monotonic()
         if self._active_until_s.get(name, 0.0) > now_s + ACTIVE_S / 2:
             return
-        self._active_until_s[name] = self._known[name] = now_s + ACTIVE_S
+        self._active_until_s[name] = now_s + ACTIVE_S
+        self._known[name] = now_s + ACTIVE_S
         self.connection.idle.wake(ACTIVE_S / 2)  # until a further change gets here
         self._unsaved.add(name)
         with suppress(ClaudeBenchError):
@@ -92,12 +93,14 @@ class Workspaces:
         return list(who.workspaces or self._known)
 
     def expand(self, name: str) -> str:
-        """Return the full name of a workspace, like `expand_workspace`. `load` comes first."""
+        """Return the full name of a workspace, like `expand_workspace`. Call `load` first."""
         return name if name == self.default else expand_workspace(name, self._known)
 
     async def load(self, name: str) -> None:
-        """Read the names that other servers have added, if `name` can be short for one. The store need not reply."""
-        if name not in self._known and name != self.default and is_workspace(name) and without_hash(name) == name:
+        """Refresh the known workspaces if `name` may be the short form of one. Errors and timeouts are ignored."""
+        if name in self._known or name == self.default:
+            return
+        if is_workspace(name) and without_hash(name) == name:
             with suppress(TimeoutError, ClaudeBenchError):
                 async with asyncio.timeout(LOAD_WITHIN_S):
                     await self.refresh()
@@ -106,15 +109,17 @@ class Workspaces:
         """Return the full name of a workspace that exists for a caller. `consequence` ends the message if it does not.
 
         Raises:
-            NotFound: there is none. After a typing error, a person would rely on an empty list or a halt of nobody.
+            NotFound: there is none. Otherwise a typing error would silently list nothing, or halt no agent.
             Conflict: several workspaces differ in their hash only.
         """
         if name not in self._known:
             await self.refresh()
         if name == self.default and who.may_use(name):
             return name
-        if (found := expand_workspace(name, names := self.visible_to(who))) in names:
-            return found
+        names = self.visible_to(who)
+        full_name = expand_workspace(name, names)
+        if full_name in names:
+            return full_name
         similar = nearest(name, {*names, *map(without_hash, names)})
         raise NotFound(f"there is no workspace {name!r}{consequence}", nearest=similar)
 
@@ -126,10 +131,11 @@ class Workspaces:
         """Return the workspaces of a caller that any server changed last, newest first."""
         key = prefix(NO_WORKSPACE) + KEYS["changes"].tail
         if who.workspaces:
-            changes = zip(await self.connection.command("ZMSCORE", key, *who.workspaces), who.workspaces, strict=True)
-            names = [name for _, name in sorted(((float(at), name) for at, name in changes if at), reverse=True)]
+            scores = await self.connection.command("ZMSCORE", key, *who.workspaces)
+            changes = [(float(score), name) for score, name in zip(scores, who.workspaces, strict=True) if score]
+            names = [name for _, name in sorted(changes, reverse=True)]
         else:
-            names = [each.decode() for each in await self.connection.command("ZREVRANGE", key, 0, limit)]
+            names = [name.decode() for name in await self.connection.command("ZREVRANGE", key, 0, limit)]
         return [name for name in names if name != CHECK_WORKSPACE][:limit]
 
     def mark_in_use(self, name: str) -> None:
@@ -139,7 +145,7 @@ class Workspaces:
     def mark_idle(self, name: str) -> None:
         """End the active state of a workspace without instances and leases, unless it was changed recently."""
         now_s = monotonic()
-        if self._active_until_s.get(name, now_s + 1) <= now_s:
+        if name in self._active_until_s and self._active_until_s[name] <= now_s:
             del self._active_until_s[name]
             self._known[name] = now_s
 
@@ -147,8 +153,11 @@ class Workspaces:
         """Read which workspaces other servers have changed. Every 30 s, also save and load the names of all."""
         newest, *changed = await self.connection.run(CHANGED, NO_WORKSPACE, self._newest_change)
         self._newest_change = newest
-        for name in (each.decode() for each in changed):
-            self._active_until_s[name] = self._known[name] = monotonic() + ACTIVE_S
+        for encoded_name in changed:
+            name = encoded_name.decode()
+            until_s = monotonic() + ACTIVE_S
+            self._active_until_s[name] = until_s
+            self._known[name] = until_s
             self.on_foreign_change(name)
         self.connection.idle.rotation_s = len(self._known) / IDLE_PER_S
         if monotonic() < self._refresh_at_s:
@@ -156,7 +165,7 @@ class Workspaces:
         for name in list(self._unsaved):
             await self.connection.run(ADD, NO_WORKSPACE, name)
             self._unsaved.discard(name)
-        stored = [each.decode() for each in await self.connection.run(ADD, NO_WORKSPACE, "")]
+        stored = [name.decode() for name in await self.connection.run(ADD, NO_WORKSPACE, "")]
         self._known = dict.fromkeys(stored, 0.0) | self._known
         if not self._refresh_at_s:  # any of them may have instances
             for name in stored:
@@ -170,7 +179,7 @@ class Workspaces:
 
 @dataclass(slots=True)
 class Rotation:
-    """Returns the workspaces for the next round of one loop: all active ones, and in turn `IDLE_PER_S` idle ones."""
+    """A callable that selects a loop's next workspaces: all active ones, and `IDLE_PER_S` idle ones a second."""
 
     workspaces: Workspaces
     _idle: deque[str] = field(default_factory=deque)

@@ -147,8 +147,8 @@ def test_forbidden_commands(load: Load, command: str, call: str) -> None:
         load(f"{GOOD}{call.format(command)}\n")
 
 
-def test_a_script_has_at_most_200_lines(load: Load) -> None:
-    """A script with 201 lines is rejected."""
+def test_a_script_has_at_most_270_lines(load: Load) -> None:
+    """A script with 271 lines is rejected."""
     lines = GOOD.splitlines()
     load("\n".join([*lines, *["-- more"] * (LINES_MAX - len(lines))]))
     with pytest.raises(ScriptError, match="more than 270 lines"):

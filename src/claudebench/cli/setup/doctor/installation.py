@@ -12,14 +12,15 @@ from claudebench.cli.client import connect
 from claudebench.cli.setup.background import load_remembered
 from claudebench.client.address import find_own_server
 from claudebench.core.store.address import StoreAddress
-from claudebench.core.store.connection import Connection, create_connection
 from claudebench.core.store.datadir import DataDir
+from claudebench.core.store.factory import create_connection
 from claudebench.core.store.requirements import describe_loss, find_flaws, read_infos
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.core.store.connection import Connection
     from claudebench.core.store.datadir import LockHolder
     from claudebench.settings import Settings
 
