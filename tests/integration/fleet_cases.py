@@ -92,7 +92,7 @@ async def a_dead_instance(case: CaseClient) -> None:
     assert await case.eventually(lambda: case.claim("other")) == "t-1"
 
 
-@case(ours="found[#found + 1] = entry", old="table.insert(found, 1, entry)")
+@case(ours="events[#events + 1] = entry", old="table.insert(events, 1, entry)")
 async def the_order_of_events(case: CaseClient) -> None:
     """Events are read in the order in which they were written. The old list was newest first."""
     await case.register("w")

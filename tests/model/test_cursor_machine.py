@@ -40,12 +40,16 @@ _numbers = itertools.count(1)
 
 # The script of each bug, the text that it replaces, and the new text.
 BUGS = {
-    "a fence is kept": ("cursor_take", "= cursor[3] + 1", "= cursor[3]"),
-    "a held partition is taken": ("cursor_take", "tonumber(kept[4]) <= now_ms", "tonumber(kept[4]) <= now_ms + 1000"),
+    "a fence is kept": ("cursor_take", "= cursor.fence + 1", "= cursor.fence"),
+    "a held partition is taken": (
+        "cursor_take",
+        "tonumber(lease_end_ms) <= now_ms",
+        "tonumber(lease_end_ms) <= now_ms + 1000",
+    ),
     "more than its share": ("cursor_take", "if #mine >= share then break end", "if #mine > share then break end"),
     "the dead share": ("cursor_take", "'-inf', now_ms)", "'-inf', 0)"),
-    "a stale commit counts": ("cursor_commit", "tonumber(kept[2]) == tonumber(fence)", "true"),
-    "another's commit counts": ("cursor_commit", "kept[1] == holder and", "kept[1] and"),
+    "a stale commit counts": ("cursor_commit", "tonumber(current_fence) == tonumber(fence)", "true"),
+    "another's commit counts": ("cursor_commit", "current_holder == holder and", "current_holder and"),
     "a position moves back": ("cursor_commit", "if is_processed(group, partition, position) then return end", ""),
     "positions are text": ("trim", "tonumber(a_n) < tonumber(b_n)", "a_n < b_n"),
     "what is unread is trimmed": ("trim", "not (lowest and is_before(lowest, id))", "true"),

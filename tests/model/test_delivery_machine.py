@@ -14,14 +14,14 @@ ROUND = 200
 
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
-    "a stale fence counts": ("", "tonumber(kept[2]) == tonumber(fence)", "true"),
-    "another's fence counts": ("", "kept[1] == holder and", "kept[1] and"),
+    "a stale fence counts": ("", "tonumber(current_fence) == tonumber(fence)", "true"),
+    "another's fence counts": ("", "current_holder == holder and", "current_holder and"),
     "a position goes back": ("cursor_commit", "if is_processed(group, partition, position) then return end", ""),
-    "an epoch that is over counts": ("", "if is_outdated('events', kept[3]) then return", "if false then return"),
+    "an epoch that is over counts": ("", "if is_outdated('events', lease_epoch) then return", "if false then return"),
     "an epoch that is over takes": ("cursor_take", "if is_outdated('events', epoch) then", "if false then"),
-    "what an epoch left is not free": ("cursor_take", "is_outdated('events', kept[5])", "false"),
-    "what ends does not count": ("", "'rolling_back') and 1 or 0", "'rolling_back') and 0 or 0"),
-    "no jump where nobody released": ("cursor_take", "if cursor[4] then", "if false then"),
+    "what an epoch left is not free": ("cursor_take", "is_old = is_outdated('events', lease_epoch)", "is_old = false"),
+    "what ends does not count": ("", "= oldest_valid - 1", "= oldest_valid"),
+    "no jump where nobody released": ("cursor_take", "if cursor.was_live then", "if false then"),
     "a jump where somebody released": ("cursor_release", "'untilMs', 0, 'live', 0)", "'untilMs', 0)"),
     "a jump to the beginning": (
         "cursor_take",
@@ -32,7 +32,7 @@ BUGS = {
     "undone before all have stopped": ("component_undo", " or not_all(desired, 'stopped')", ""),
     "who was passed over comes back": ("", "  expire_members()\n  desired.epoch", "  desired.epoch"),
     "completed before all run": ("component_complete", " or not_all(desired, 'running')", ""),
-    "a former leader takes steps": ("", "and tonumber(kept[2]) == tonumber(term)", ""),
+    "a former leader takes steps": ("", "and tonumber(current_term) == tonumber(term)", ""),
     "a step happens twice": ("", " or desired.epoch ~= tonumber(epoch)", ""),
     "an epoch is had twice": ("component_give_up", "enter_phase(desired, 1)", "enter_phase(desired, 0)"),
     "a retry is never processed": (

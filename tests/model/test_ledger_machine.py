@@ -13,8 +13,8 @@ from claudebench.errors import ClaudeBenchError, NotFound
 
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
-    "epoch not raised on return": ("", "t.epoch = 'pending', '', next_epoch(t)", "t.epoch = 'pending', '', t.epoch"),
-    "denied not honoured": ("claim", "local low, high = 0, redis.call('ZCARD', denied)", "local low, high = 0, 0"),
+    "epoch not raised on return": ("", "t.owner = ''\n  t.epoch = next_epoch(t)", "t.owner = ''\n  t.epoch = t.epoch"),
+    "denied not honoured": ("claim", "local high = redis.call('ZCARD', denied)", "local high = 0"),
     "freed by a failure": ("", "if status == 'completed' then", "if is == 'completed' or is == 'failed' then"),
     "lease not removed on complete": ("complete", "if t.lease_ms > 0 or t.options.limit_ms then", "if false then"),
     "capacity off by one": ("", "< limits.capacity", "<= limits.capacity"),

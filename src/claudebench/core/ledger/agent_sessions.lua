@@ -2,17 +2,20 @@
 -- uses  clock task
 -- KEYS  session active workplace held task memory unread
 
--- Which agent sessions are active, and in which checkouts.
--- A session is active until IDLE_MS after its last hook, and while a tool call of it runs, for at most CALL_MS. A
--- session of another workspace that changes files here is `i in workspace`. Defines is_foreign(i); session_of(i),
--- which returns the session of a subagent, else i; set_active(i, is_calling, repository, checkout); is_active(i);
--- is_other(i, j), whether j is an active session whose work session i must respect, which is not the one that has
--- started it; and active_in(place, i) -> up to LISTED_MAX such sessions in a checkout, or in a whole repository.
-local IDLE_MS, CALL_MS, READ_MAX, LISTED_MAX = 600000, 3600000, 100, 4
+-- A session is active until IDLE_MS after its last hook, or for up to CALL_MS while one of its tool calls runs.
+local IDLE_MS = 600000 -- 10 minutes
+local CALL_MS = 3600000 -- 1 hour
+local READ_MAX = 100
+local LISTED_MAX = 4
+
+-- Returns whether session i belongs to another workspace. Such a session is named `i in workspace`.
 local function is_foreign(i) return string.find(i, ' ', 1, true) ~= nil end
+
+-- Returns the parent session if i is a subagent, else i.
 local function session_of(i)
   local parent = string.match(i, '^(.+)%.%d+$')
-  return parent and redis.call('EXISTS', k_session(parent)) == 1 and parent or i
+  if parent and redis.call('EXISTS', k_session(parent)) == 1 then return parent end
+  return i
 end
 
 local function is_active(i)
@@ -20,17 +23,19 @@ local function is_active(i)
   return left_ms > 0 and left_ms <= CALL_MS -- the clock may have been set back
 end
 
-local function is_other(i, j)
-  return i ~= j and j ~= redis.call('HGET', k_session(i), 'startedBy') and is_active(j)
+-- Returns whether session i must respect the work of `other`: another active session that did not start i.
+local function is_other(i, other)
+  return i ~= other and other ~= redis.call('HGET', k_session(i), 'startedBy') and is_active(other)
 end
 
+-- Marks session i as active in a checkout and its repository. In a place that it left, it expires within IDLE_MS.
 local function set_active(i, is_calling, repository, checkout)
   local until_ms = now_ms + (is_calling and CALL_MS or IDLE_MS)
   redis.call('ZADD', k_active, until_ms, i)
-  local former = redis.call('HMGET', k_session(i), 'checkout', 'repository')
+  local previous_places = redis.call('HMGET', k_session(i), 'checkout', 'repository')
   for at, place in ipairs({checkout, repository}) do
-    if former[at] and former[at] ~= place then
-      redis.call('ZADD', k_workplace(former[at]), 'XX', 'LT', now_ms + IDLE_MS, i)
+    if previous_places[at] and previous_places[at] ~= place then
+      redis.call('ZADD', k_workplace(previous_places[at]), 'XX', 'LT', now_ms + IDLE_MS, i)
     end
     redis.call('ZREMRANGEBYSCORE', k_workplace(place), '-inf', now_ms)
     redis.call('ZADD', k_workplace(place), until_ms, i)
@@ -39,24 +44,27 @@ local function set_active(i, is_calling, repository, checkout)
   if not is_foreign(i) then redis.call('HSET', k_session(i), 'checkout', checkout, 'repository', repository) end
 end
 
+-- Returns up to LISTED_MAX active sessions in a checkout or repository whose work session i must respect.
 local function active_in(place, i)
-  local found = {}
-  for _, j in ipairs(redis.call('ZREVRANGEBYSCORE', k_workplace(place), '+inf', '(' .. now_ms, 'LIMIT', 0, READ_MAX)) do
-    if #found == LISTED_MAX then break end
-    if is_other(i, j) then found[#found + 1] = j end
+  local sessions = {}
+  local candidates = redis.call('ZREVRANGEBYSCORE', k_workplace(place), '+inf', '(' .. now_ms, 'LIMIT', 0, READ_MAX)
+  for _, other in ipairs(candidates) do
+    if #sessions == LISTED_MAX then break end
+    if is_other(i, other) then sessions[#sessions + 1] = other end
   end
-  return found
+  return sessions
 end
 
--- The task that an agent session works on.
--- Defines current_task(i) -> n, text, or 0 and ''; and task_with_text(n) -> n, text. The text is a JSON string that is
--- cut off after TEXT_BYTES.
-local HELD_CHECKED, TEXT_BYTES = 10, 400
+local HELD_CHECKED = 10
+local TEXT_BYTES = 400
+
+-- Returns a task's number and its text, as a JSON string that is cut off after TEXT_BYTES.
 local function task_with_text(n)
   local text, doc = unpack(redis.call('HMGET', k_task(n), 'text', 'doc'))
   return tonumber(n), string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES)
 end
 
+-- Returns the number and text of the task that session i works on, or 0 and ''.
 local function current_task(i)
   for _, n in ipairs(redis.call('ZRANGE', k_held(i), 0, HELD_CHECKED - 1)) do
     if load_task(n).status == 'in_progress' then return task_with_text(n) end
@@ -64,33 +72,38 @@ local function current_task(i)
   return 0, ''
 end
 
--- What a session remembers of its work, newest first. Its next context, or the next session on its task, reads it.
--- Defines add_to_memory(i, entry), where `entry` is a JSON object.
-local ENTRIES_MAX, MEMORY_KEPT_MS = 100, 604800000
+local ENTRIES_MAX = 100
+local MEMORY_KEPT_MS = 604800000 -- 7 days
+
+-- Adds a JSON object to a session's memory. Its next context, or the next session on its task, reads it.
 local function add_to_memory(i, entry)
   redis.call('LPUSH', k_memory(i), entry)
   redis.call('LTRIM', k_memory(i), 0, ENTRIES_MAX - 1)
   redis.call('PEXPIRE', k_memory(i), MEMORY_KEPT_MS)
 end
 
--- Messages for an agent session that it has not read yet. Its next hook that accepts text returns them.
--- Defines reader_of(t) -> the session that works on a task, or that a worker has started for it, or '';
--- has_unread_max(i); and send_message(i, by, n, text) -> whether i reads it, where `by` is '' for a message of the
--- server, `text` is a JSON string, and `n` is the task that the message is about, or nil. A message is not sent to its
--- author, to a worker that is no session, or to a session that has UNREAD_MAX messages.
-local UNREAD_MAX, UNREAD_KEPT_MS = 20, 604800000
+-- Unread messages for an agent session. Its next hook that accepts text returns them.
+local UNREAD_MAX = 20
+local UNREAD_KEPT_MS = 604800000 -- 7 days
+
+-- Returns who receives messages about a running task: the session that its worker started, or else its owner. Returns
+-- '' if the task is not running.
 local function reader_of(t)
   if t.status ~= 'in_progress' then return '' end
   local epoch, i = string.match(redis.call('HGET', k_task(t.n), 'agent') or '', '^(%d+) (.*)$')
   return epoch == tostring(t.epoch) and i or t.owner
 end
 
-local function comment_reader(t) -- not the agent of another person for a guest, see add_comment
-  return (is_for_caller(member_of(t.owner)) or not refuse_task(t)) and reader_of(t) or ''
+-- Returns who receives the caller's comment on a task, or ''. A guest reaches only their own agents (see add_comment).
+local function comment_reader(t)
+  if is_for_caller(member_of(t.owner)) or not refuse_task(t) then return reader_of(t) end
+  return ''
 end
 
 local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREAD_MAX end
 
+-- Queues a message for session i. Returns false if i is the author, is not a session, or has too many unread messages.
+-- `by` is '' for the server, `text` is a JSON string, and `n` is the task that the message is about, or nil.
 local function send_message(i, by, n, text)
   if i == by or redis.call('EXISTS', k_session(i)) == 0 or has_unread_max(i) then return false end
   local about = n and '"task":"t-' .. n .. '",' or ''

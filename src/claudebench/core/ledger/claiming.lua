@@ -2,15 +2,15 @@
 -- uses  task queue ownership refuse
 -- KEYS  ready denied reserved sigs
 
--- Finds the first task of a queue that an instance can claim, in O(log n).
--- Defines first_claimable(sig, i) -> {n, rank}, or {}. A denied set is a subset of its ready set with equal scores, so
--- the first rank where the two differ has the first task that i can claim; a binary search finds it. Of the denied
--- tasks, the first DENIED_CHECKED_MAX are checked, because i can claim them again after a while.
 local DENIED_CHECKED_MAX = 10
 
+-- Returns {n, rank} of the first task in a queue that is not in instance i's denied set, or {}. The denied set is a
+-- subset of the queue with equal scores, so a binary search finds the first index at which they differ.
 local function first_allowed(sig, i)
-  local ready, denied = k_ready(sig), k_denied(sig, i)
-  local low, high = 0, redis.call('ZCARD', denied)
+  local ready = k_ready(sig)
+  local denied = k_denied(sig, i)
+  local low = 0
+  local high = redis.call('ZCARD', denied)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local same = redis.call('ZRANGE', ready, middle, middle)[1] == redis.call('ZRANGE', denied, middle, middle)[1]
@@ -19,6 +19,8 @@ local function first_allowed(sig, i)
   return redis.call('ZRANGE', ready, low, low, 'WITHSCORES')
 end
 
+-- Returns {n, rank} of the first task in a queue that instance i can claim, or {}. A denial ends after a while, so the
+-- first DENIED_CHECKED_MAX denied tasks are checked too.
 local function first_claimable(sig, i)
   local denied = redis.call('ZRANGE', k_denied(sig, i), 0, DENIED_CHECKED_MAX - 1)
   local head = denied[1] and first_allowed(sig, i) or redis.call('ZRANGE', k_ready(sig), 0, 0, 'WITHSCORES')
@@ -29,29 +31,43 @@ local function first_claimable(sig, i)
   return head
 end
 
--- Finds the most urgent task that an instance can claim.
--- Defines pick(i, limits) -> t or nil; first_reserved(i) -> t or nil; and best(i, limits) -> number and rank of the
--- most urgent task that is not reserved, or nil. `heads` has the first task of each queue that `heads_of` can claim
--- from, or for a queue that must be read again only a lower bound of its rank. Between two calls for one instance, only
--- the queue of the returned task can change.
+-- Returns sig -> {rank} for each queue that an instance can serve. No task in the queue has a lower rank.
 local function lower_bounds(limits)
-  local found, count = {}, 0
+  local bounds = {}
+  local count = 0
   for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
-    if covers(limits, sig) then found[sig], count = {rank = 0}, count + 1 end
+    if covers(limits, sig) then
+      bounds[sig] = {rank = 0}
+      count = count + 1
+    end
   end
-  for sig, head in pairs(count > 1 and found or {}) do
+  if count <= 1 then return bounds end -- there is nothing to compare
+  for sig, head in pairs(bounds) do
     head.rank = tonumber(redis.call('ZRANGE', k_ready(sig), 0, 0, 'WITHSCORES')[2])
   end
-  return found
+  return bounds
 end
 
-local heads, heads_of
+-- A cache for the instance `heads_of`. For each queue, `heads` has its first claimable task as {n, rank}, or only a
+-- lower bound {rank} if the queue must be read. Between two calls of `best`, only the returned task's queue can change.
+local heads
+local heads_of
+
+-- Returns the number and rank of the most urgent unreserved task that instance i can claim, or nil. It takes the queue
+-- with the lowest rank. If that rank is only a bound, it reads the queue and compares again.
 local function best(i, limits)
-  if heads_of ~= i then heads, heads_of = lower_bounds(limits), i end
+  if heads_of ~= i then
+    heads = lower_bounds(limits)
+    heads_of = i
+  end
   while true do
-    local sig, head
-    for each, other in pairs(heads) do
-      if not head or other.rank < head.rank then sig, head = each, other end
+    local sig
+    local head
+    for other_sig, other in pairs(heads) do
+      if not head or other.rank < head.rank then
+        sig = other_sig
+        head = other
+      end
     end
     if not head then return nil end
     heads[sig] = {rank = 0}
@@ -61,22 +77,25 @@ local function best(i, limits)
   end
 end
 
+-- Returns the most urgent task that instance i can claim, or nil. At full capacity, only its reservations count.
 local function pick(i, limits)
   local reserved = redis.call('ZRANGE', k_reserved(i), 0, 0, 'WITHSCORES')
-  if not has_room(i, limits) then return reserved[1] and load_task(reserved[1]) end
+  local reserved_n = reserved[1]
+  local reserved_rank = reserved[2]
+  if not has_room(i, limits) then return reserved_n and load_task(reserved_n) end
   local free, free_rank = best(i, limits)
-  if reserved[1] and (not free or tonumber(reserved[2]) < free_rank) then return load_task(reserved[1]) end
+  if reserved_n and (not free or tonumber(reserved_rank) < free_rank) then return load_task(reserved_n) end
   return free and load_task(free) or first_ignored(i, limits)
 end
 
+-- Returns the most urgent task that is reserved for instance i, or nil.
 local function first_reserved(i)
   local n = redis.call('ZRANGE', k_reserved(i), 0, 0)[1]
   return n and load_task(n)
 end
 
--- Starts a task, for an instance that can claim it or without an owner.
--- Defines may_begin(t, i, is_named, capacity) -> error or nil, and begin(t, i, lease_ms). Without an owner (i is ''), a
--- lease is required. A task that `is_named` by a session can be that of any person. `capacity` replaces that of i.
+-- Returns an error if instance i cannot start a task, else nil. i is '' for a start without an owner. With `is_named`,
+-- a session has requested this very task, which may then belong to any user. `capacity` overrides the instance's.
 local function may_begin(t, i, is_named, capacity)
   local limits = i ~= '' and capabilities(i)
   if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
@@ -99,6 +118,7 @@ local function may_begin(t, i, is_named, capacity)
   end
 end
 
+-- Starts an attempt by instance i. Without an owner (i is ''), a lease is required. The caller stores the task.
 local function begin(t, i, lease_ms)
   withdraw(t, i)
   if t.owner == '' then
@@ -108,7 +128,9 @@ local function begin(t, i, lease_ms)
     redis.call('ZREM', k_reserved(i), t.n)
     unmark_placed(t)
   end
-  t.status, t.attempts, t.ready_ms = 'in_progress', t.attempts + 1, now_ms
+  t.status = 'in_progress'
+  t.attempts = t.attempts + 1
+  t.ready_ms = now_ms
   if lease_ms ~= '' then t.lease_ms = now_ms + lease_ms end
   start_limit(t)
   save_lease(t)

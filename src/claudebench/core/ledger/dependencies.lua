@@ -2,70 +2,86 @@
 -- uses  task queue event refuse
 -- KEYS  waits stuck freeing done
 
--- Updates the tasks that wait for a task when it completes, fails or is deleted.
--- Defines settle(n), which updates at most SETTLED_MAX dependents of n; the sweep updates the others. A dependent is in
--- waits:n, or in stuck:n if n has failed, or was cancelled or deleted. `waiting` counts the dependencies in both sets,
--- `blocked` those in stuck.
+-- A task that depends on task n is in the set waits:n, or in stuck:n if n has failed or was cancelled or deleted.
+-- Its field `waiting` counts its dependencies of both kinds, and `blocked` those of the second.
 local SETTLED_MAX = 100
+
+-- Returns the status of task n, or 'gone' if it does not exist. A completed task stays 'completed' after its deletion.
 local function fate(n)
   local dependency = load_task(n)
   if redis.call('GETBIT', k_done, n) == 1 then return 'completed' end
   return dependency and dependency.status or 'gone'
 end
 
-local function change(t, n, waiting, blocked)
-  t.waiting, t.blocked = t.waiting + waiting, t.blocked + blocked
+-- Adjusts the counters of task t after its dependency n has changed, and queues t if it is ready now.
+local function update_dependent(t, n, waiting_delta, blocked_delta)
+  t.waiting = t.waiting + waiting_delta
+  t.blocked = t.blocked + blocked_delta
   if is_ready(t) then
-    t.ready_ms, t.queued_ms = now_ms, now_ms
+    t.ready_ms = now_ms
+    t.queued_ms = now_ms
     add_ready(t)
   end
   store_task(t)
   local payload = '{' .. task_members(t) .. ',"dependencyId":"t-' .. n .. '","dependencyStatus":"' .. fate(n) .. '"}'
-  emit(blocked > 0 and 'task.blocked' or is_ready(t) and 'task.unblocked' or 'task.dependency_updated',
-    't-' .. t.n, payload)
-end
-
-local function move(n, from, to, waiting, blocked)
-  local members = redis.call('SPOP', from, SETTLED_MAX)
-  for _, m in ipairs(members) do
-    local t = load_task(m)
-    if t and to then redis.call('SADD', to, m) end
-    if t then change(t, n, waiting, blocked) end
+  if blocked_delta > 0 then
+    emit('task.blocked', 't-' .. t.n, payload)
+  else
+    emit(is_ready(t) and 'task.unblocked' or 'task.dependency_updated', 't-' .. t.n, payload)
   end
-  return #members == SETTLED_MAX
 end
 
+-- Updates up to SETTLED_MAX dependents of task n, and moves them from the set `from` to the set `to`, if there is one.
+-- Returns whether more may remain.
+local function move_dependents(n, from, to, waiting_delta, blocked_delta)
+  local dependents = redis.call('SPOP', from, SETTLED_MAX)
+  for _, dependent in ipairs(dependents) do
+    local t = load_task(dependent)
+    if t and to then redis.call('SADD', to, dependent) end
+    if t then update_dependent(t, n, waiting_delta, blocked_delta) end
+  end
+  return #dependents == SETTLED_MAX
+end
+
+-- Updates a batch of the tasks that depend on task n after its status has changed. The sweep updates the rest.
 local function settle(n)
-  local status, more = fate(n), nil
+  local status = fate(n)
+  local has_more
   if status == 'completed' then
-    more = move(n, k_waits(n), nil, -1, 0)
-    more = move(n, k_stuck(n), nil, -1, -1) or more
-  elseif blocks(status) or status == 'gone' then more = move(n, k_waits(n), k_stuck(n), 0, 1)
-  else more = move(n, k_stuck(n), k_waits(n), 0, -1) end
-  redis.call(more and 'SADD' or 'SREM', k_freeing, n)
+    has_more = move_dependents(n, k_waits(n), nil, -1, 0)
+    has_more = move_dependents(n, k_stuck(n), nil, -1, -1) or has_more
+  elseif blocks(status) or status == 'gone' then
+    has_more = move_dependents(n, k_waits(n), k_stuck(n), 0, 1)
+  else
+    has_more = move_dependents(n, k_stuck(n), k_waits(n), 0, -1)
+  end
+  redis.call(has_more and 'SADD' or 'SREM', k_freeing, n)
 end
 
--- The dependencies of a new task.
--- Defines open_dependencies(text) -> {{n, status}, ...} or an error, and wait_for(t, dependencies). `text` is a list of
--- task numbers.
-local DEPENDENTS_MAX, NUMBER_MAX = 1000, 4294967295
+local DEPENDENTS_MAX = 1000
+local NUMBER_MAX = 4294967295
+
+-- Returns {{n, status}, ...} for the task numbers in `text` that are not completed, or an error.
 local function open_dependencies(text)
-  local found = {}
+  local dependencies = {}
   for n in string.gmatch(text, '%d+') do
     local status = tonumber(n) <= NUMBER_MAX and fate(n) or 'gone'
     if status == 'gone' then
       return refuse(NOT_FOUND, 'the dependency t-' .. n .. ' does not exist', 'id', 't-' .. n)
     end
-    if status ~= 'completed' then found[#found + 1] = {n, status} end
+    if status ~= 'completed' then dependencies[#dependencies + 1] = {n, status} end
     if redis.call('SCARD', k_waits(n)) + redis.call('SCARD', k_stuck(n)) >= DEPENDENTS_MAX then
       return refuse(LIMIT, 'too many tasks depend on t-' .. n, 'reason', 'dependents', 'limit', DEPENDENTS_MAX)
     end
   end
-  return found
+  return dependencies
 end
 
+-- Registers task t as a dependent of each task that `open_dependencies` returned.
 local function wait_for(t, dependencies)
-  for _, each in ipairs(dependencies) do
-    redis.call('SADD', blocks(each[2]) and k_stuck(each[1]) or k_waits(each[1]), t.n)
+  for _, dependency in ipairs(dependencies) do
+    local n = dependency[1]
+    local status = dependency[2]
+    redis.call('SADD', blocks(status) and k_stuck(n) or k_waits(n), t.n)
   end
 end

@@ -2,10 +2,11 @@
 -- uses  task queue dependencies event refuse
 -- KEYS  meta ls
 --
--- Defines refuse_tasks(tasks, queue_max) -> error or nil, which a script must call before it writes anything, and
--- new_task(new, aging) -> position, n, row. `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py), `aging`
--- the setting for the first task of a workspace. refuse_tasks adds its open dependencies to `new`.
-local AHEAD_MAX_MS = 31622400000
+-- `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py).
+local AHEAD_MAX_MS = 31622400000 -- 366 days
+
+-- Returns an error if one of the tasks cannot be created, else nil. Sets each task's `open` to its open dependencies. A
+-- script must call this before it writes anything.
 local function refuse_tasks(tasks, queue_max)
   if redis.call('ZCARD', k_ls('pending', 'created')) + #tasks > tonumber(queue_max) then
     return refuse(LIMIT, 'the queue is full; complete or delete pending tasks first',
@@ -22,15 +23,21 @@ local function refuse_tasks(tasks, queue_max)
       return refuse(NOT_FOUND, 'the parent t-' .. parent .. ' does not exist', 'id', 't-' .. parent)
     end
     new.open = new.depends_on ~= '' and open_dependencies(new.depends_on) or {}
-    if type(new.open[1]) == 'number' then return new.open end
+    local is_error = type(new.open[1]) == 'number'
+    if is_error then return new.open end
   end
 end
 
 local function set_delay(new, options)
   if new.delay_ms then options.run_at_ms = now_ms + new.delay_ms end
-  if (new.run_at_ms or 0) > now_ms then options.run_at_ms, options.is_fixed = new.run_at_ms, true end
+  if (new.run_at_ms or 0) > now_ms then
+    options.run_at_ms = new.run_at_ms
+    options.is_fixed = true
+  end
 end
 
+-- Creates a task, and returns the event's position, the task's number and its row. A workspace's first task also stores
+-- `aging_setting`.
 local function new_task(new, aging_setting)
   if not read_settings()[1] then
     redis.call('HSET', k_meta, 'aging', aging_setting)
@@ -40,13 +47,22 @@ local function new_task(new, aging_setting)
     owner = '', epoch = 0, attempts = 0, max_attempts = new.max_attempts, sig = new.sig, lease_ms = 0,
     ready_ms = now_ms, created_ms = now_ms, finished_ms = 0, was_released = false, dead = false, deny = {},
     waiting = #new.open, blocked = 0, lost = 0, releases = 0, queued_ms = now_ms, options = new.options or {}}
-  for _, dependency in ipairs(new.open) do t.blocked = t.blocked + (blocks(dependency[2]) and 1 or 0) end
+  for _, dependency in ipairs(new.open) do
+    local status = dependency[2]
+    if blocks(status) then t.blocked = t.blocked + 1 end
+  end
   set_delay(new, t.options)
   count_kind(t)
-  local fields, members = {'doc', new.doc}, ',"doc":' .. new.doc
-  if new.depends_on ~= '' then fields[3], fields[4] = 'deps', new.depends_on end
+  local fields = {'doc', new.doc}
+  local members = ',"doc":' .. new.doc
+  if new.depends_on ~= '' then
+    fields[#fields + 1] = 'deps'
+    fields[#fields + 1] = new.depends_on
+  end
   for name, value in pairs(new.details or {}) do
-    fields[#fields + 1], fields[#fields + 2], members = name, value, members .. ',"' .. name .. '":' .. value
+    fields[#fields + 1] = name
+    fields[#fields + 1] = value
+    members = members .. ',"' .. name .. '":' .. value
   end
   local row = store_task(t, unpack(fields))
   wait_for(t, new.open)
@@ -55,16 +71,17 @@ local function new_task(new, aging_setting)
   return emit('task.created', 't-' .. t.n, '{' .. task_members(t) .. members .. '}'), t.n, row
 end
 
--- Creates several tasks.
--- Defines new_tasks(tasks, places, aging) -> position, number of the first task. `places` has for each task the places
--- in this list of those that it waits for, which must be before its own. refuse_split(t) -> error or nil.
 local SPLIT_DEPTH_MAX = 2
+
+-- Creates several tasks, and returns the last event's position and the first task's number. For each task, `places` has
+-- a text with the indexes in `tasks` of the earlier tasks that it waits for.
 local function new_tasks(tasks, places, aging_setting)
-  local first, position = redis.call('HGET', k_meta, 'seq') or 0, nil
+  local last_existing = redis.call('HGET', k_meta, 'seq') or 0
+  local position
   for at, new in ipairs(tasks) do
     local names = {}
     for place in string.gmatch(places[at], '%d+') do
-      local n = string.format('%d', first + place)
+      local n = string.format('%d', last_existing + place)
       new.depends_on = new.depends_on .. ' ' .. n
       new.open[#new.open + 1] = {n, 'pending'}
     end
@@ -72,9 +89,10 @@ local function new_tasks(tasks, places, aging_setting)
     if names[1] then new.doc = string.sub(new.doc, 1, -2) .. ',"dependsOn":[' .. table.concat(names, ',') .. ']}' end
     position = new_task(new, aging_setting)
   end
-  return position, first + 1
+  return position, last_existing + 1
 end
 
+-- Returns an error if a task was split before or results from too many splits, else nil.
 local function refuse_split(t)
   if not t.options.split_epoch and (t.options.depth or 0) < SPLIT_DEPTH_MAX then return nil end
   return refuse(LIMIT, 'this work was split often enough; do the task, or end it with a question or as failed',

@@ -2,10 +2,10 @@
 -- uses  clock event expiry
 -- KEYS  votes openvotes vote voters
 
--- Ends and deletes votes.
--- Defines end_vote(decision, state) -> the payload of its event; expire_vote(decision); and
--- end_overdue_votes(), which expires votes after their deadline and deletes those that ended VOTE_KEPT_MS ago.
-local VOTE_KEPT_MS, OVERDUE_MAX = 86400000, 10 -- OVERDUE_MAX per call
+local VOTE_KEPT_MS = 86400000 -- 1 day
+local OVERDUE_MAX = 10 -- per call
+
+-- Ends a vote with a final state, and returns the payload for its event.
 local function end_vote(decision, state)
   redis.call('HSET', k_vote(decision), 'state', state)
   redis.call('ZADD', k_votes, now_ms + VOTE_KEPT_MS, decision)
@@ -13,8 +13,10 @@ local function end_vote(decision, state)
   local counts = redis.call('HMGET', k_vote(decision), 'votes', 'voters')
   return cjson.encode({decision = decision, votes = tonumber(counts[1]), voters = tonumber(counts[2])})
 end
+
 local function expire_vote(decision) emit('vote.expired', decision, end_vote(decision, 'expired')) end
 
+-- Expires the open votes whose deadline has passed, and deletes the votes that ended VOTE_KEPT_MS ago.
 local function end_overdue_votes()
   for _, decision in ipairs(redis.call('ZRANGEBYSCORE', k_votes, '-inf', now_ms, 'LIMIT', 0, OVERDUE_MAX)) do
     if redis.call('HGET', k_vote(decision), 'state') == 'open' then
@@ -26,9 +28,10 @@ local function end_overdue_votes()
   end
 end
 
--- Defines first_expired(key) -> the member of batchclaims or batchwork that expired first, or nil. A lease that ends
--- more than LEASE_MS ahead has expired too, because the clock was set back.
 local LEASE_MS = 5000
+
+-- Returns the member of batchclaims or batchwork whose lease expired first, or nil. A lease that ends more than
+-- LEASE_MS ahead has expired too, because the clock was set back.
 local function first_expired(key)
   return redis.call('ZRANGEBYSCORE', key, '-inf', now_ms, 'LIMIT', 0, 1)[1]
     or redis.call('ZRANGEBYSCORE', key, '(' .. now_ms + LEASE_MS, '+inf', 'LIMIT', 0, 1)[1]

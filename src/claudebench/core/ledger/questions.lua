@@ -1,24 +1,25 @@
 -- questions: ends the questions of agent sessions about their tool calls.
 -- uses  clock event agent_sessions
 -- KEYS  questions question asked answered answers remembered
---
--- Defines end_question(id, state, reason), which removes a question from the queue; close_question(id, i, reason), for
--- one that needs no answer, with its event; use_answer(id, i, hash), after a call of session `i` has received an
--- answer; forget_questions(i), which also forgets the answers that cover a session; announce_answer(id, i), after an
--- answer to a call of instance `i`; and describe_answers(i) -> a JSON string about those that no call has received,
--- once, or nil.
-local ENDED_KEPT_MS, ANNOUNCED_MAX, CALL_SHOWN = 86400000, 20, 200 -- bytes
+
+local ENDED_KEPT_MS = 86400000 -- 1 day
+local ANNOUNCED_MAX = 20
+local CALL_SHOWN = 200 -- bytes
+
+-- Gives a question its final state, and removes it from the open questions.
 local function end_question(id, state, reason)
   redis.call('HSET', k_question(id), 'state', state, 'reason', reason)
   redis.call('PEXPIRE', k_question(id), ENDED_KEPT_MS)
   redis.call('ZREM', k_questions, id)
 end
 
+-- Ends a question that no longer needs an answer. Returns the event's position.
 local function close_question(id, i, reason)
   end_question(id, 'closed', reason)
   return emit('approval.closed', id, cjson.encode({instanceId = i, reason = reason}))
 end
 
+-- Records that session i's tool call with this hash has received the answer. A one-time answer is then used up.
 local function use_answer(id, i, hash)
   if redis.call('HGET', k_asked(i), hash) == id then redis.call('HDEL', k_asked(i), hash) end
   redis.call('HSET', k_question(id), 'isReceived', 1)
@@ -27,6 +28,7 @@ local function use_answer(id, i, hash)
   end
 end
 
+-- Closes the open questions of a session that has ended, and deletes the answers remembered for it.
 local function forget_questions(i)
   for _, id in ipairs(redis.call('HVALS', k_asked(i))) do
     if redis.call('ZSCORE', k_questions, id) then close_question(id, i, 'the session has ended') end
@@ -35,14 +37,17 @@ local function forget_questions(i)
   redis.call('DEL', k_asked(i), k_answers(i))
 end
 
+-- Queues an answered question, so that `describe_answers` reports it to instance i.
 local function announce_answer(id, i)
   redis.call('RPUSH', k_answered(i), id)
   redis.call('LTRIM', k_answered(i), -ANNOUNCED_MAX, -1)
   redis.call('PEXPIRE', k_answered(i), ENDED_KEPT_MS)
 end
 
+-- Empties that queue, and returns a message (a JSON string) about the answers that no tool call has received, or nil.
 local function describe_answers(i)
-  local lines, ids = {}, redis.call('LRANGE', k_answered(i), 0, -1)
+  local lines = {}
+  local ids = redis.call('LRANGE', k_answered(i), 0, -1)
   if not ids[1] then return end
   redis.call('DEL', k_answered(i))
   for _, id in ipairs(ids) do

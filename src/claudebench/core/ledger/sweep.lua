@@ -4,21 +4,23 @@
 -- uses  queue ownership task attempts dependencies expiry path_leases
 -- KEYS  alive inst lease sigs ready delayed meta held offline freeing placed
 
--- Moves deadlines after a pause of the store or a step of the clock.
--- Defines shift_deadlines(gap_ms), shift_leases(gap_ms), shift_delays(gap_ms) and shift_queues(gap_ms), where `gap_ms`
--- is the time since the last sweep. A pause does not count as silence of an instance, since it may be silent while it
--- works, nor towards the time limit of an attempt. The others only move if the clock was set back, queues only by more
--- than a minute: tasks that began to wait in the future would come last. A task with `runAt` always starts by the
--- clock. Each function moves at most the SHIFTED_MAX latest entries.
-local SHIFTED_MAX, QUEUE_STEP_MS = 1000, 60000
+-- The shift functions move deadlines after a pause of the store or a step of the clock. `gap_ms` is the time since the
+-- last sweep, which is negative if the clock was set back. Each moves at most the SHIFTED_MAX latest entries.
+local SHIFTED_MAX = 1000
+local QUEUE_STEP_MS = 60000 -- 1 minute
+
+-- Extends heartbeat deadlines by a pause, but to no more than the instance's deadAfterMs from now.
 local function shift_deadlines(gap_ms)
   local latest = redis.call('ZREVRANGE', k_alive, 0, SHIFTED_MAX - 1, 'WITHSCORES')
   for at = 1, #latest, 2 do
-    local longest_ms = now_ms + (redis.call('HGET', k_inst(latest[at]), 'deadAfterMs') or 0)
-    redis.call('ZADD', k_alive, math.min(latest[at + 1] + math.max(gap_ms, 0), longest_ms), latest[at])
+    local i = latest[at]
+    local deadline_ms = latest[at + 1]
+    local longest_ms = now_ms + (redis.call('HGET', k_inst(i), 'deadAfterMs') or 0)
+    redis.call('ZADD', k_alive, math.min(deadline_ms + math.max(gap_ms, 0), longest_ms), i)
   end
 end
 
+-- Moves the time limits of attempts by the gap. Leases move only if the clock was set back.
 local function shift_leases(gap_ms)
   for _, n in ipairs(redis.call('ZREVRANGE', k_lease, 0, SHIFTED_MAX - 1)) do
     local t = load_task(n)
@@ -31,6 +33,7 @@ local function shift_leases(gap_ms)
   end
 end
 
+-- Moves the start of delayed tasks by the gap. A task with `runAt` keeps its time.
 local function shift_delays(gap_ms)
   for _, n in ipairs(redis.call('ZREVRANGE', k_delayed, 0, SHIFTED_MAX - 1)) do
     local t = load_task(n)
@@ -42,8 +45,10 @@ local function shift_delays(gap_ms)
   end
 end
 
+-- Requeues the tasks that were queued in the future because the clock was set back. They would otherwise come last.
 local function shift_queues(gap_ms)
-  for _, sig in ipairs(gap_ms < -QUEUE_STEP_MS and redis.call('HKEYS', k_sigs) or {}) do
+  if gap_ms >= -QUEUE_STEP_MS then return end
+  for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
     for _, n in ipairs(redis.call('ZREVRANGE', k_ready(sig), 0, SHIFTED_MAX - 1)) do
       local t = load_task(n)
       if t.queued_ms > now_ms then
@@ -56,14 +61,16 @@ local function shift_queues(gap_ms)
   end
 end
 
--- Ends the delay of tasks whose time has come.
--- Defines end_delays(), which handles at most DELAYS_MAX tasks.
 local DELAYS_MAX = 100
+
+-- Queues up to DELAYS_MAX tasks whose delay is over.
 local function end_delays()
   for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_delayed, '-inf', now_ms, 'LIMIT', 0, DELAYS_MAX)) do
     local t = load_task(n)
     remove_ready(t)
-    t.options.run_at_ms, t.options.is_fixed, t.ready_ms = nil, nil, now_ms
+    t.options.run_at_ms = nil
+    t.options.is_fixed = nil
+    t.ready_ms = now_ms
     if not t.was_released then t.queued_ms = now_ms end
     add_ready(t)
     store_task(t)
@@ -76,21 +83,28 @@ end
 -- clock was set back, each instance has the rest of its time, but at least min(GRACE_MS, its deadAfterMs), to send a
 -- heartbeat. Leases are extended by GRACE_MS. A gap is usual if the last one was half as long: a busy server sweeps
 -- less often. So is one that a server has announced by postponing the sweeps.
-local SWEEP_GAP_MS, GRACE_MS, OFFLINE_KEPT_MS = 2000, 5000, 86400000
-local INSTANCES_MAX, TASKS_MAX, PLACED_MAX = 10, 100, 1000
+local SWEEP_GAP_MS = 2000
+local GRACE_MS = 5000
+local OFFLINE_KEPT_MS = 86400000 -- 1 day
+local INSTANCES_MAX = 10
+local TASKS_MAX = 100
+local PLACED_MAX = 1000
 
+-- Marks instance i as offline and releases up to `budget` of its tasks. Returns how many tasks it handled.
 local function declare_dead(i, budget)
-  local released, held = {}, redis.call('ZRANGE', k_held(i), 0, budget - 1)
+  local released = {}
+  local held = redis.call('ZRANGE', k_held(i), 0, budget - 1)
   for _, n in ipairs(held) do
     local t = load_task(n)
     lose_task(t, 'owner died')
     if is_free(t) then released[#released + 1] = '"t-' .. n .. '"' end
   end
-  local is_news = redis.call('HSETNX', k_inst(i), 'offline', now_ms) == 1
-  redis.call('HSET', k_inst(i), 'released',
-    (is_news and '' or redis.call('HGET', k_inst(i), 'released') or '') .. table.concat(released, ' ') .. ' ')
+  local was_online = redis.call('HSETNX', k_inst(i), 'offline', now_ms) == 1
+  local released_before = ''
+  if not was_online then released_before = redis.call('HGET', k_inst(i), 'released') or '' end
+  redis.call('HSET', k_inst(i), 'released', released_before .. table.concat(released, ' ') .. ' ')
   if redis.call('EXISTS', k_held(i)) == 0 then redis.call('ZREM', k_alive, i) end
-  if is_news then
+  if was_online then
     redis.call('ZADD', k_offline, now_ms, i)
     release_all_paths(i, 'session ended')
     emit('instance.offline', i, '{"instanceId":"' .. i .. '","released":[' .. table.concat(released, ',') .. ']}')
@@ -98,8 +112,11 @@ local function declare_dead(i, budget)
   return #held
 end
 
-local caller_actor, caller_meta = actor, meta
-actor, meta = '', '' -- the events of a sweep are not the caller's
+local caller_actor = actor
+local caller_meta = meta
+-- The events of a sweep are not the caller's.
+actor = ''
+meta = ''
 local postponed_ms = gap_ms > SWEEP_GAP_MS and tonumber(redis.call('HGET', k_meta, 'postponed')) or 0
 local was_postponed = now_ms <= postponed_ms
 -- A heartbeat does not sweep, so it can have added an earlier deadline, and an outage can have followed.
@@ -119,9 +136,11 @@ if gap_ms < 0 then
 end
 redis.call('HSET', k_meta, 'lastSweep', now_ms, 'lastGap', was_postponed and 0 or gap_ms, 'postponed', 0)
 local expired = redis.call('ZRANGEBYSCORE', k_offline, '-inf', now_ms - OFFLINE_KEPT_MS, 'LIMIT', 0, INSTANCES_MAX)
-for _, i in ipairs(expired[1] and may_expire() and expired or {}) do
-  redis.call('ZREM', k_offline, i)
-  redis.call('UNLINK', k_inst(i))
+if expired[1] and may_expire() then
+  for _, i in ipairs(expired) do
+    redis.call('ZREM', k_offline, i)
+    redis.call('UNLINK', k_inst(i))
+  end
 end
 local budget = TASKS_MAX
 for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '-inf', now_ms, 'LIMIT', 0, INSTANCES_MAX)) do
@@ -136,4 +155,5 @@ end
 end_delays()
 local freeing = redis.call('SRANDMEMBER', k_freeing)
 if freeing then settle(freeing) end
-actor, meta = caller_actor, caller_meta
+actor = caller_actor
+meta = caller_meta

@@ -10,5 +10,7 @@ local swept = redis.call('HMGET', k_meta, 'lastSweep', 'graceFrom', 'lastGap')
 if not swept[1] and redis.call('SETNX', k_fence, 'fence') == 0 and redis.call('TYPE', k_fence).ok == 'hash' then
   return {-32001, 'the workspace is being migrated to a new schema version', 'reason', 'format', 'retryAfterMs', 250}
 end
-local gap_ms, last_gap_ms, grace_from = now_ms - (swept[1] or now_ms), tonumber(swept[3] or 0), tonumber(swept[2] or 0)
+local gap_ms = now_ms - (swept[1] or now_ms)
+local last_gap_ms = tonumber(swept[3] or 0)
+local grace_from = tonumber(swept[2] or 0)
 local sweep_is_due = not swept[1] or gap_ms < 0 or gap_ms >= SWEEP_EVERY_MS

@@ -2,15 +2,16 @@
 -- uses  clock refuse event persons
 -- KEYS  meta task ls kinds memberkinds labelled children comments
 
--- The person to whom a task belongs. The last part of its `sig` is `~member`, unless that is the owner of the server.
--- Defines member_in(sig); needs_in(sig), the type and the roles; and refuse_task(t) -> error or nil, for a caller that
--- must not change the task.
+-- Returns the member to whom the tasks with this signature belong, or '' for the server's owner.
 local function member_in(sig) return string.match(sig, '~(.+)') or '' end
+
+-- Returns the type and the roles in a signature, without its `~member`.
 local function needs_in(sig) return string.match(sig, '^(.-),?~') or sig end
+
+-- Returns an error if the caller must not change the task, else nil.
 local function refuse_task(t) return refuse_other(member_in(t.sig), 't-' .. t.n) end
 
--- The mutable fields of a task in its events, and its member.
--- Defines task_members(t) -> JSON members, without braces.
+-- Returns a task's mutable fields and its member for an event's payload, as JSON without the braces.
 local function task_members(t)
   return string.format('"id":"t-%d","status":"%s","priority":%d,"assignedTo":"%s","epoch":%d,"attempts":%d,' ..
     '"maxAttempts":%d,"leaseUntilMs":%d,"createdMs":%d,"updatedMs":%d,"completedMs":%d,"deadLetter":%s', t.n, t.status,
@@ -22,31 +23,29 @@ local function task_members(t)
     .. (member_in(t.sig) ~= '' and ',"member":"' .. member_in(t.sig) .. '"' or '')
 end
 
--- The order of tasks.
--- Defines priority_rank(t), the score in lists, which orders tasks by priority, then by number. Also defines rank(t),
--- the score in queues, in which a waiting task gains `aging` points of priority per minute. The score does not change
--- while the task waits: it is the time in ms at which the task would reach the priority 100. Its last 11 bits order the
--- tasks of one ms by number. It stays below 2^53 until 2109.
+-- Returns a task's score in lists, which orders by descending priority and then by number. The factor is 2^46.
 local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
 local settings
+
+-- Returns the workspace's {aging, floor}, which are read once in a script call.
 local function read_settings()
   settings = settings or redis.call('HMGET', k_meta, 'aging', 'floor')
   return settings
 end
 
+-- Returns a task's score in its queue; the lowest is claimed first. A waiting task gains `aging` points of priority a
+-- minute. The score is the time in ms at which it would reach priority 100, so it does not change while the task waits.
+-- The last 11 bits order the tasks of one ms by number. The score stays below 2^53 until 2109.
 local function rank(t)
   local aging = tonumber(read_settings()[1] or 0)
   if aging == 0 then return priority_rank(t) end
   return math.floor(t.queued_ms + (100 - t.priority) * 60000 / aging) * 2048 + t.n % 2048
 end
 
--- Defines next_epoch(t). After a loss, the floor puts it above the epochs that the store may have forgotten.
+-- Returns a task's next epoch. After a data loss, the floor puts it above the epochs that the store may have forgotten.
 local function next_epoch(t) return math.max(t.epoch + 1, tonumber(read_settings()[2] or 0)) end
 
--- Reads and writes the mutable fields of a task.
--- Defines load_task(n) -> t or nil, store_task(t, field, value, ...) -> packed row, list_task(t), unlist(t, status),
--- finished(t), is_free(t), is_ready(t), refuse_asking(t) -> error, and stored(n) -> all fields. `was` is the status in
--- the store, false for a new task.
+-- Returns the mutable fields of task n, or nil. `was` is the status in the store, and false for a new task.
 -- `ready_ms` is the time at which the task became ready, or its attempt began. `options` has the fields that
 -- most tasks do not need, see `OptionalTaskState`; the row of a task without any is shorter.
 local function load_task(n)
@@ -59,9 +58,13 @@ local function load_task(n)
     lost = r[18] or 0, releases = r[19] or 0, queued_ms = r[20] or r[10], options = r[21] or {}}
 end
 
+-- Returns whether a task with this status blocks the tasks that depend on it.
 local function blocks(status) return status == 'failed' or status == 'cancelled' end
+
 local function finished(t) return t.status == 'completed' or blocks(t.status) end
+
 local function is_free(t) return t.status == 'pending' and t.owner == '' end
+
 local function is_ready(t)
   return is_free(t) and t.waiting == 0 and not t.options.run_at_ms and not t.options.is_asking
 end
@@ -70,6 +73,7 @@ local function refuse_asking(t)
   return refuse(CONFLICT, 'the task waits until the user answers its question with: claudebench task answer t-' .. t.n)
 end
 
+-- Adds a task to the three sorted lists of its status.
 local function list_task(t)
   redis.call('ZADD', k_ls(t.status, 'created'), t.n, t.n)
   redis.call('ZADD', k_ls(t.status, 'priority'), priority_rank(t), t.n)
@@ -82,6 +86,7 @@ local function unlist(t, status)
   redis.call('ZREM', k_ls(status, 'updated'), t.n)
 end
 
+-- Saves a task and updates its lists. `...` are further hash fields and their values. Returns the packed row.
 local function store_task(t, ...)
   t.updated_ms = now_ms
   local row = cmsgpack.pack({t.status, t.priority, t.owner, t.epoch, t.attempts, t.max_attempts, t.sig, t.lease_ms,
@@ -103,16 +108,19 @@ local function stored(n)
 end
 
 -- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
--- Defines refuse_kind(sig) -> error or nil, count_kind(t) and discount_kind(t). All unfinished tasks count, because
--- delayed, waiting and held ones return to the queues without a check. Tasks without a type and roles do not count.
--- Each member has a limit of their own, so that nobody uses up that of the others.
-local KINDS_MAX, MEMBER_KINDS_MAX = 500, 50
+-- All unfinished tasks count, because delayed, waiting and held ones return to the queues without a check. Tasks
+-- without a type and roles do not count. Each member has a separate limit, so that nobody uses up another's.
+local KINDS_MAX = 500
+local MEMBER_KINDS_MAX = 50
+
+-- Returns the key that counts the tasks with this signature, and how many signatures it may have.
 local function kinds_of(sig)
   local member = member_in(sig)
   if member == '' then return k_kinds, KINDS_MAX end
   return k_memberkinds(member), MEMBER_KINDS_MAX
 end
 
+-- Returns an error if a new task with this signature would exceed the limit of different signatures, else nil.
 local function refuse_kind(sig)
   local kinds, kinds_max = kinds_of(sig)
   if sig ~= '' and redis.call('HLEN', kinds) >= kinds_max and redis.call('HEXISTS', kinds, sig) == 0 then
@@ -133,8 +141,7 @@ local function discount_kind(t)
   if redis.call('HINCRBY', kinds_of(t.sig), t.sig, -1) == 0 then redis.call('HDEL', kinds_of(t.sig), t.sig) end
 end
 
--- Indexes of tasks by label and by parent.
--- Defines add_related(t), and relabel(t, labels), which replaces the labels of a task.
+-- Adds a task to the indexes by label and by parent.
 local function add_related(t)
   for _, label in ipairs(t.options.labels or {}) do redis.call('ZADD', k_labelled(label), t.n, t.n) end
   if t.options.parent then redis.call('ZADD', k_children(t.options.parent), t.n, t.n) end
@@ -146,13 +153,14 @@ local function relabel(t, labels)
   add_related(t)
 end
 
--- The comments of people and agents on a task.
--- Defines add_comment(n, by, text, is_question) -> position, where `text` is a JSON string. Above COMMENTS_MAX the
--- oldest comments are deleted; their events remain. A caller that cannot change the task is a `guest`, whose comment
--- reaches only their own agents. A question is exempt, because the task's person reads it before any agent.
 local COMMENTS_MAX = 100
+
+-- Adds a comment (a JSON string) to task n, and returns the event's position. Above COMMENTS_MAX the oldest comments
+-- are deleted; their events remain. A caller that cannot change the task is a `guest`, whose comment reaches only their
+-- own agents. A question is exempt, because the task's user reads it before any agent.
 local function add_comment(n, by, text, is_question)
-  local guest = not is_question and refuse_task(load_task(n)) and '"guest":"' .. person(calling_member()) .. '",' or ''
+  local is_guest = not is_question and refuse_task(load_task(n))
+  local guest = is_guest and '"guest":"' .. person(calling_member()) .. '",' or ''
   local comment = '"by":"' .. by .. '","text":' .. text .. '}'
   redis.call('LPUSH', k_comments(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. guest .. comment)
   redis.call('LTRIM', k_comments(n), 0, COMMENTS_MAX - 1)

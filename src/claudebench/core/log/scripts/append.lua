@@ -3,4 +3,5 @@
 -- uses  presence sweep event
 -- ARGV  given_ms actor meta type subject payload partition_key
 -- Returns {position}.
-return {emit(type, subject, payload, unpack(partition_key ~= '' and {'partitionKey', partition_key} or {}))}
+if partition_key == '' then return {emit(type, subject, payload)} end
+return {emit(type, subject, payload, 'partitionKey', partition_key)}

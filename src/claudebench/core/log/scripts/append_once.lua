@@ -10,4 +10,5 @@
 local written = earlier_writer ~= ''
   and tonumber(redis.call('GET', k_sent(earlier_writer)) or 0) >= tonumber(earlier_number)
 redis.call('SET', k_sent(writer), number, 'EX', 86400)
-return {written and '' or emit(type, subject, payload)}
+if written then return {''} end
+return {emit(type, subject, payload)}

@@ -9,7 +9,9 @@
 -- lost, which are not changed. A position only moves forward; '' leaves it unchanged.
 local lost = {}
 for at = 5, #ARGV, 3 do
-  local partition, fence, position = ARGV[at], ARGV[at + 1], ARGV[at + 2]
+  local partition = ARGV[at]
+  local fence = ARGV[at + 1]
+  local position = ARGV[at + 2]
   if not_holding(group, partition, holder, fence) then
     lost[#lost + 1] = tonumber(partition)
   else

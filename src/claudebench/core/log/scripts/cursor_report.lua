@@ -7,8 +7,8 @@
 -- Returns 1; fails with STALE if another consumer has reported under a higher term.
 
 -- Records the position of a consumer that stores it elsewhere, so that unread events are not trimmed.
--- Defines report_position(group, holder, term, position) -> error or nil. The first call registers the group with 0
--- partitions; the position is stored under partition 0. `term` is that of the role lease of the consumer.
+-- Returns an error or nil. The first call registers the group with 0 partitions, and the position is stored under
+-- partition 0. `term` is the term of the consumer's role lease.
 local function report_position(group, holder, term, position)
   local current = tonumber(redis.call('HGET', k_group(group, 0), 'fence') or 0)
   if current > tonumber(term) then

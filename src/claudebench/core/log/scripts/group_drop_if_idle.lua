@@ -7,19 +7,21 @@
 -- Returns {position, partitions, dead letters, waiting retries}; fails with NOT_FOUND for an unknown group, with
 -- CONFLICT if a process serves it. A lease longer than LEASE_MAX_MS is ignored: it was written before the clock was set
 -- back.
-local LEASE_MAX_MS = 60000
+local LEASE_MAX_MS = 60000 -- 1 minute
 local partitions = tonumber(redis.call('HGET', k_groups, group))
 if not partitions then return refuse(NOT_FOUND, 'there is no such consumer group', 'group', group) end
 local longest_ms = now_ms + LEASE_MAX_MS
 local holder = redis.call('ZRANGEBYSCORE', k_holders(group), '(' .. now_ms, longest_ms, 'LIMIT', 0, 1)[1]
 for partition = 0, partitions - 1 do
-  local kept = redis.call('HMGET', k_group(group, partition), 'holder', 'untilMs')
-  local until_ms = tonumber(kept[2])
-  if kept[1] ~= '' and until_ms > now_ms and until_ms <= longest_ms then holder = kept[1] end
+  local lease = redis.call('HMGET', k_group(group, partition), 'holder', 'untilMs')
+  local current_holder = lease[1]
+  local until_ms = tonumber(lease[2])
+  if current_holder ~= '' and until_ms > now_ms and until_ms <= longest_ms then holder = current_holder end
 end
 if holder then return refuse(CONFLICT, 'the group is served by ' .. holder, 'group', group, 'holder', holder) end
 
-local dead, retrying = redis.call('HLEN', k_letters(group)), redis.call('HLEN', k_retrying(group))
+local dead = redis.call('HLEN', k_letters(group))
+local retrying = redis.call('HLEN', k_retrying(group))
 end_group(group)
 local payload = cjson.encode({group = group, partitions = partitions, deadLetters = dead, retrying = retrying})
 return {emit('event.group_dropped', group, payload), partitions, dead, retrying}

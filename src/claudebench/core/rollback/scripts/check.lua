@@ -11,62 +11,90 @@
 --
 -- The floor of epochs, terms and versions grows faster with the clock than scripts can issue them, so it is above
 -- those that were lost. It stays below 10^14, from which Lua writes numbers with an exponent.
-local ORIGIN_MS, PER_MS, FLOOR_MAX, FLOOR_STEP = 1735689600000, 50, 9e13, 1000000
+local ORIGIN_MS = 1735689600000
+local PER_MS = 50
+local FLOOR_MAX = 9e13
+local FLOOR_STEP = 1000000
 local OVERLAP_MS = 15000 -- after a planned Sentinel failover, the old primary accepts writes for about 10 s
 local has_log = not string.find(K, '{_}', 1, true)
-local counter_key, counter = has_log and k_meta or k_numbers, has_log and 'seq' or 'question'
+local counter_key = has_log and k_meta or k_numbers
+local counter = has_log and 'seq' or 'question'
 local last_run, raised_run, fork, since_ms = unpack(redis.call('HMGET', k_meta, 'run', 'raisedRun', 'fork', 'runMs'))
 local last_number = tonumber(redis.call('HGET', counter_key, counter) or 0)
 
+-- Lists this writer, and removes the others that are still unconfirmed, or whose server is gone, after `wait_ms`. A
+-- writer is unconfirmed if it last checked an earlier store process. Returns whether any writer is unconfirmed, whether
+-- such a writer was removed, and whether any writer still has time.
 local function check_writers()
-  local entries, is_missing, is_overdue, is_open = redis.call('HGETALL', k_writers), false, false, false
+  local entries = redis.call('HGETALL', k_writers)
+  local is_missing = false
+  local is_overdue = false
+  local is_open = false
   for at = 1, #entries, 2 do
-    local its_run, its_server, listed_ms = string.match(entries[at + 1], '(%S*) (%S+) (%d+)')
-    local is_unconfirmed = not string.find(runs, its_run, 1, true)
-    if entries[at] ~= writer and (is_unconfirmed or not string.find(servers, its_server, 1, true)) then
-      local is_due = math.abs(now_ms - (is_unconfirmed and since_ms or listed_ms)) >= tonumber(wait_ms)
-        and (is_unconfirmed or servers ~= '')
-      if is_due then redis.call('HDEL', k_writers, entries[at]) end
-      is_missing, is_open = is_missing or is_unconfirmed, is_open or not is_due
-      is_overdue = is_overdue or (is_unconfirmed and is_due)
+    local writer_run, writer_server, listed_ms = string.match(entries[at + 1], '(%S*) (%S+) (%d+)')
+    local is_unconfirmed = not string.find(runs, writer_run, 1, true)
+    if entries[at] ~= writer and (is_unconfirmed or not string.find(servers, writer_server, 1, true)) then
+      local waiting_since_ms = is_unconfirmed and since_ms or listed_ms
+      local has_waited = math.abs(now_ms - waiting_since_ms) >= tonumber(wait_ms)
+      if is_unconfirmed then is_missing = true end
+      if has_waited and (is_unconfirmed or servers ~= '') then
+        redis.call('HDEL', k_writers, entries[at])
+        if is_unconfirmed then is_overdue = true end
+      else
+        is_open = true
+      end
     end
   end
   redis.call('HSET', k_writers, writer, run .. ' ' .. server .. ' ' .. now_ms)
   return is_missing, is_overdue, is_open
 end
 
+-- Raises a floor in `meta` to a value derived from the clock. If it is that high already, a new store process raises it
+-- by FLOOR_STEP.
 local function raise_floor(field)
-  local former = tonumber(redis.call('HGET', k_meta, field) or 0)
+  local floor = tonumber(redis.call('HGET', k_meta, field) or 0)
   local latest_ms = math.max(now_ms, tonumber(string.match(position, '%d+') or 0))
   local by_clock = math.min((latest_ms + 1 - ORIGIN_MS) * PER_MS, FLOOR_MAX)
-  redis.call('HSET', k_meta, field, by_clock > former and by_clock or former + (last_run ~= run and FLOOR_STEP or 0))
+  if by_clock > floor then
+    floor = by_clock
+  elseif last_run ~= run then
+    floor = floor + FLOOR_STEP
+  end
+  redis.call('HSET', k_meta, field, floor)
 end
 
+-- Moves numbers, epochs and lock terms past all that may have been lost. `skip` is added once for each store process.
 local function raise_counters()
-  last_number = math.max(last_number, tonumber(number)) + (raised_run ~= run and skip or 0)
+  last_number = math.max(last_number, tonumber(number))
+  if raised_run ~= run then last_number = last_number + skip end
   redis.call('HSET', counter_key, counter, last_number)
   redis.call('HSET', k_meta, 'raisedRun', run)
   raise_floor('floor')
   raise_floor('lockTerm')
 end
 
--- No later event gets this position or an earlier one. The caller then emits an event, at which the log ends.
+-- Makes all later events get a position after `last`. The caller must then emit an event, at which the log ends.
 local function skip_positions(last)
   if redis.pcall('XADD', k_ev, last, 'type', '') == last then redis.call('XDEL', k_ev, last) end
 end
 
+-- Returns nil if the witnessed `position` is in the log or was trimmed. Otherwise skips past it, and returns the last
+-- position before the lost events, or ''. `fork` is where the log ended when this store process took over.
 -- Other servers may have appended later events since the loss, so the log must contain the position itself. If this
 -- writer is listed for a former process, a position after the fork belongs to another event.
 local function find_hole(listed_run)
   if not is_before(redis.call('HGET', k_evmeta, 'trimmed') or '', position) then return nil end
-  local before = redis.call('XREVRANGE', k_ev, position, '-', 'COUNT', 1)[1]
-  if before and before[1] == position and (listed_run == run or not is_before(fork, position)) then return nil end
+  local entry = redis.call('XREVRANGE', k_ev, position, '-', 'COUNT', 1)[1]
+  local nearest = entry and entry[1]
+  if nearest == position and (listed_run == run or not is_before(fork, position)) then return nil end
   skip_positions(position)
-  return before and (is_before(fork, before[1]) and fork or before[1]) or ''
+  if not nearest then return '' end
+  return is_before(fork, nearest) and fork or nearest
 end
 
 if last_run ~= run then
-  fork, since_ms = last_position(), now_ms
+  fork = last_position()
+  since_ms = now_ms
   redis.call('HSET', k_meta, 'run', run, 'fork', fork, 'runMs', since_ms)
 end
 local was_in_use = redis.call('EXISTS', k_writers) == 1
@@ -84,4 +112,5 @@ if has_log and last_run ~= run and is_unsure and promotion ~= '' then
 end
 if hole then report_loss(hole, position, true) end
 if is_overdue and has_log then report_loss(fork, '', false) end
-return {(hole or is_overdue) and last_position() or '', last_number, is_open and 1 or 0}
+local position_after_loss = (hole or is_overdue) and last_position() or ''
+return {position_after_loss, last_number, is_open and 1 or 0}

@@ -6,9 +6,11 @@
 -- ARGV  given_ms role owner lease_ms
 -- Returns the term, or nil if another owner has a valid lease. The current owner keeps its term and extends the lease.
 -- If the clock was set back, a lease is shortened to its original duration.
-local kept = redis.call('HMGET', k_role(role), 'owner', 'term', 'untilMs', 'leaseMs')
-local holder, term = kept[1] or '', tonumber(kept[2] or 0)
-local until_ms, longest_ms = tonumber(kept[3] or 0), now_ms + (kept[4] or 0)
+local lease = redis.call('HMGET', k_role(role), 'owner', 'term', 'untilMs', 'leaseMs')
+local holder = lease[1] or ''
+local term = tonumber(lease[2] or 0)
+local until_ms = tonumber(lease[3] or 0)
+local longest_ms = now_ms + (lease[4] or 0)
 if until_ms > longest_ms then redis.call('HSET', k_role(role), 'untilMs', longest_ms) end
 if holder ~= '' and holder ~= owner and until_ms > now_ms then return nil end
 local floor = tonumber(redis.call('HGET', k_meta, 'roleFloor') or 0) -- the store may have lost lower terms

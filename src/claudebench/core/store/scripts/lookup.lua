@@ -7,7 +7,8 @@
 -- A stored value is only replaced if `replaces` is 1. An empty `value` stores nothing.
 -- Returns the stored value, '' if there is none. Each call deletes up to two expired names.
 local NAMES_MAX = 100000
-local stored = replaces == '1' and value or redis.call('HGET', k_lookup, name) or value
+local stored = value
+if replaces ~= '1' then stored = redis.call('HGET', k_lookup, name) or value end
 if stored ~= '' then
   redis.call('HSET', k_lookup, name, stored)
   redis.call('ZADD', k_lookupage, 'GT', now_ms + kept_ms, name)

@@ -2,10 +2,9 @@
 -- uses  refuse event
 -- KEYS  ev evmeta groups group holders suspended gaps letters letterage lettermeta retrying retries
 
--- Creates and deletes consumer groups.
--- Defines no_group(group, partitions) -> error or nil; begin_group(group, partitions, start), where `start` is a
--- position, '' for the oldest event, or '$' for the next one; end_group(group) -> 1 if the group existed.
 local GROUPS_MAX = 32
+
+-- Returns an error if a consumer group cannot be registered with this number of partitions, else nil.
 local function no_group(group, partitions)
   local existing = redis.call('HGET', k_groups, group)
   if existing and existing ~= partitions then
@@ -17,6 +16,7 @@ local function no_group(group, partitions)
   end
 end
 
+-- Creates a consumer group. `start` is a position, '' for the oldest event, or '$' for the next one.
 local function begin_group(group, partitions, start)
   local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
   if start == '' then start = redis.call('HGET', k_evmeta, 'trimmed') or '0-0' end
@@ -27,6 +27,7 @@ local function begin_group(group, partitions, start)
   end
 end
 
+-- Deletes a consumer group with its cursors, dead letters and retries. Returns 1 if it existed, else 0.
 local function end_group(group)
   for partition = 0, math.max(1, redis.call('HGET', k_groups, group) or 0) - 1 do
     redis.call('UNLINK', k_group(group, partition), k_retries(group, partition))
@@ -38,7 +39,7 @@ local function end_group(group)
 end
 
 -- Records events that were trimmed before a consumer group had read them, until the gap is resolved.
--- Defines record_gap(group, partition, from, to). It emits an event for a new gap, and extends an existing one.
+-- A new gap emits an event; an existing one is extended.
 local function record_gap(group, partition, from, to)
   local field = group .. ':' .. partition
   local existing = redis.call('HGET', k_gaps, field)

@@ -2,13 +2,15 @@
 -- uses  clock
 -- KEYS  ev evmeta meta component live
 --
--- Needs the arguments `actor` and `meta`. Defines emit(type, subject, payload, ...) -> position, where `...` are
--- further fields of the envelope, and last_position() for replies to calls that changed nothing. Above EVENTS_MAX the
--- oldest events are trimmed, and evmeta has the id of the last one. To save time, the length is only checked if the
--- sequence number of the event ends in 0. evmeta also counts the bytes of payloads above LARGE_BYTES, so that trim.lua
--- can limit them. With the distributed strategy the event is also published, as {position, name, value, ...}
--- (MessagePack). This uses pcall, since the user of the store may not have permission to publish.
-local EVENTS_MAX, CUT_SHARE, ZERO, LARGE_BYTES = 2000000, 2000, 48, 4096
+-- Needs the arguments `actor` and `meta`.
+local EVENTS_MAX = 2000000
+local CUT_SHARE = 2000 -- a log that is too long is cut to 1/CUT_SHARE below its limit
+local ZERO = 48 -- the byte of `0`
+local LARGE_BYTES = 4096 -- evmeta counts the bytes of larger payloads, so that trim.lua can limit them
+
+-- Appends an event and returns its position. `...` are further fields of the envelope. With the distributed strategy
+-- the event is also published, with pcall, since the user of the store may not have permission to publish. Above
+-- EVENTS_MAX the oldest events are trimmed. To save time, the length is only checked if the position ends in 0.
 local function emit(type, subject, payload, ...)
   local position = redis.call('XADD', k_ev, '*', 'type', type, 'subject', subject,
     'actor', actor, 'at', now_ms, 'payload', payload, 'meta', meta, ...)
@@ -18,26 +20,31 @@ local function emit(type, subject, payload, ...)
       'at', string.format('%d', now_ms), 'payload', payload, 'meta', meta, ...}))
   end
   if string.byte(position, -1) ~= ZERO then return position end
-  local max_length, length = redis.call('HGET', k_evmeta, 'max'), redis.call('XLEN', k_ev)
-  max_length = max_length and redis.call('HEXISTS', k_meta, 'test') == 1 and tonumber(max_length) or EVENTS_MAX
+  local test_max = redis.call('HGET', k_evmeta, 'max')
+  local length = redis.call('XLEN', k_ev)
+  local is_test = test_max and redis.call('HEXISTS', k_meta, 'test') == 1
+  local max_length = is_test and tonumber(test_max) or EVENTS_MAX
   if length > max_length then
-    local kept = max_length - math.floor(max_length / CUT_SHARE)
-    redis.call('XTRIM', k_ev, 'MAXLEN', kept + 1)
+    local new_length = max_length - math.floor(max_length / CUT_SHARE)
+    -- Trim in two steps, to record the position of the last removed event.
+    redis.call('XTRIM', k_ev, 'MAXLEN', new_length + 1)
     redis.call('HSET', k_evmeta, 'trimmed', redis.call('XRANGE', k_ev, '-', '+', 'COUNT', 1)[1][1])
-    redis.call('XTRIM', k_ev, 'MAXLEN', kept)
+    redis.call('XTRIM', k_ev, 'MAXLEN', new_length)
   end
   return position
 end
+
+-- Returns the newest event's position, or ''. A call that changed nothing replies with it.
 local function last_position()
   local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
   return newest and newest[1] or ''
 end
 
--- Selects events by their type.
--- Defines type_filter(first, last) -> function(type) -> boolean. ARGV[first] to ARGV[last] are types, or prefixes that
+-- Returns a function that tests whether an event type matches. ARGV[first] to ARGV[last] are types, or prefixes that
 -- end in `*`; without any, all types match.
 local function type_filter(first, last)
-  local exact, prefixes = {}, {}
+  local exact = {}
+  local prefixes = {}
   for at = first, last do
     if string.sub(ARGV[at], -1) == '*' then prefixes[#prefixes + 1] = string.sub(ARGV[at], 1, -2)
     else exact[ARGV[at]] = true end

@@ -1,16 +1,21 @@
--- persons: whose an instance or a call is. A member is a name, or '' for the owner of the server.
+-- persons: the member to whom an instance or a call belongs. A member is a name, or '' for the server's owner.
 -- uses  refuse
---
--- Defines member_of(i), and person(member), the name that people type. With the argument `meta`, it also defines
--- calling_member(); is_for_caller(member), which is always true for operators; and
--- refuse_other(member, what) -> error, unless it is true.
+
+-- Returns the member in an instance id such as `alice/worker-1`, or ''.
 local function member_of(i) return string.match(i, '^([^/]*)/') or '' end
+
+-- Returns a member's name as users type it.
 local function person(member) return member == '' and 'owner' or member end
+
+-- Returns the member who makes this call. Needs the argument `meta`.
 local function calling_member() return string.match(meta, '^{"member":"([^"]+)"') or '' end
+
+-- Returns whether the caller is this member or an operator.
 local function is_for_caller(member)
   return (member or '') == calling_member() or string.find(meta, '"role":"operator"', 1, true) ~= nil
 end
 
+-- Returns an error unless the caller may change `what`, which belongs to `member`.
 local function refuse_other(member, what)
   if is_for_caller(member) then return nil end
   local name = member ~= '' and member or 'the owner of the server'

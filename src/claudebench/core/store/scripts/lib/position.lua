@@ -1,7 +1,6 @@
 -- position: positions in the log and in sorted sets.
 
--- Compares event ids by their numbers.
--- Defines is_before(a, b); '' is before every id.
+-- Returns whether log position a is before b. '' is before every position.
 local function is_before(a, b)
   if a == '' or b == '' then return a == '' and b ~= '' end
   local a_ms, a_n = string.match(a, '^(%d+)-(%d+)$')
@@ -11,15 +10,15 @@ local function is_before(a, b)
 end
 
 -- Finds the start of a page in an index, by the score and member of the last entry before it.
--- Defines find_rank(index, score, member, after) -> the ascending rank of the first entry at or after (score, member),
+-- Returns the ascending rank of the first entry at or after (score, member), by a binary search
 -- in O(log n); with `after`, of the first one strictly after it. Entries with the same score are sorted by member.
 local function find_rank(index, score, member, after)
   local low = redis.call('ZCOUNT', index, '-inf', '(' .. score)
   local high = low + redis.call('ZCOUNT', index, score, score)
   while low < high do
     local middle = math.floor((low + high) / 2)
-    local found = redis.call('ZRANGE', index, middle, middle)[1]
-    if found < member or (after and found == member) then low = middle + 1 else high = middle end
+    local candidate = redis.call('ZRANGE', index, middle, middle)[1]
+    if candidate < member or (after and candidate == member) then low = middle + 1 else high = middle end
   end
   return low
 end

@@ -1,5 +1,10 @@
 -- refuse: returns an error. A script must do this before it writes anything.
---
--- Defines refuse(code, message, name, value, ...), with a JSON-RPC code and the fields of error.data.
-local UNAUTHORIZED, NOT_FOUND, CONFLICT, STALE, LIMIT = -32002, -32010, -32011, -32012, -32013
+
+local UNAUTHORIZED = -32002
+local NOT_FOUND = -32010
+local CONFLICT = -32011
+local STALE = -32012
+local LIMIT = -32013
+
+-- Returns an error reply with a JSON-RPC code. `...` are the names and values of error.data.
 local function refuse(code, message, ...) return {code, message, ...} end

@@ -2,10 +2,12 @@
 -- uses  refuse
 -- KEYS  role
 --
--- Defines holds_term(role, owner, term) -> true, or false and an error. An expired lease stays valid until another
--- owner takes it.
+-- Returns true if `owner` holds the role in this term, or else false and an error. An expired lease stays valid until
+-- another owner takes it.
 local function holds_term(role, owner, term)
-  local kept = redis.call('HMGET', k_role(role), 'owner', 'term')
-  if kept[1] == owner and tonumber(kept[2]) == tonumber(term) then return true end
-  return false, refuse(STALE, 'another process has taken over the role', 'current', tonumber(kept[2] or 0))
+  local lease = redis.call('HMGET', k_role(role), 'owner', 'term')
+  local current_owner = lease[1]
+  local current_term = lease[2]
+  if current_owner == owner and tonumber(current_term) == tonumber(term) then return true end
+  return false, refuse(STALE, 'another process has taken over the role', 'current', tonumber(current_term or 0))
 end
