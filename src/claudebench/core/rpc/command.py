@@ -155,9 +155,10 @@ def _read_types(name: str, function: HandlerFunction) -> tuple[type[msgspec.Stru
         raise TypeError(f"{name}: annotate the request with a msgspec.Struct, and the return value")
     if not inspect.iscoroutinefunction(function):
         raise TypeError(f"{name}: a handler must be an async function")
-    if [*hints] != [*parameters] or any(each.kind is each.KEYWORD_ONLY for each in parameters.values()):
+    has_keyword_only = any(parameter.kind is parameter.KEYWORD_ONLY for parameter in parameters.values())
+    if list(hints) != list(parameters) or has_keyword_only:
         raise TypeError(f"{name}: annotate each parameter of the handler, and declare none of them after `*`")
-    return request, output, {each: hints[each] for each in list(parameters)[1:]}
+    return request, output, {parameter: hints[parameter] for parameter in list(parameters)[1:]}
 
 
 def _check_declaration(command: CommandSpec) -> None:

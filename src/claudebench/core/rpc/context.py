@@ -52,13 +52,14 @@ class ClientConnection:
 
 
 class BatchTurn:
-    """The place of a call in a batch. It starts after all calls before it, however long their limits take."""
+    """A call's place in a batch. It makes calls start in order, even if an earlier one waits for a rate limit."""
 
     __slots__ = ("_ended", "_has_started", "_is_over", "_previous")
 
     def __init__(self, previous: BatchTurn | None = None) -> None:
         self._previous = previous
-        self._has_started = self._is_over = False
+        self._has_started = False
+        self._is_over = False
         self._ended: asyncio.Event | None = None  # only if a later call has to wait, which is rare
 
     def run(self, function: Callable[[], Awaitable[T]]) -> Awaitable[T]:
@@ -70,6 +71,7 @@ class BatchTurn:
         return function()
 
     async def _run_later(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Wait until every earlier call of the batch has started or was refused, and then run the function."""
         previous = self._previous
         began_ns = perf_counter_ns()
         while previous and not previous._has_started:  # noqa: SLF001
@@ -117,15 +119,19 @@ class Caller(msgspec.Struct, frozen=True):
 
     @property
     def limit_key(self) -> str:
-        """What the rate limits of a caller count: its instance, else its member and session, else its address.
+        """The key under which rate limits count the caller: its instance, else member and session, else address.
 
-        All batches of a caller share one limit, but leave that of its other calls alone.
+        All batches of a caller share one key, which is separate from the key of its other calls.
         """
         if self.batch_creator is not None:
             return f"batches of {self.batch_creator}"
         member = self.identity.member
         session = self.metadata.session_id
-        return self.metadata.instance_id or (f"{member}/{session}" if member else session or self.address)
+        if self.metadata.instance_id:
+            return self.metadata.instance_id
+        if member:
+            return f"{member}/{session}"
+        return session or self.address
 
 
 class CommandRunner(Protocol):
@@ -143,8 +149,8 @@ class CommandRunner(Protocol):
 class Context:
     """The context of one call, passed to handlers that have a parameter of this type.
 
-    Once the call has a `position`, an error of it has the outcome `unknown` instead of `not_done`. A handler that goes
-    on after a change without an event sets `has_changed`, which has the same effect.
+    Once the call has a `position`, its errors have the outcome `unknown` instead of `not_done`. A handler that
+    continues after a change without an event sets `has_changed`, which has the same effect.
     """
 
     __slots__ = (
@@ -172,7 +178,7 @@ class Context:
 
     @property
     def traceparent(self) -> str:
-        """The current span, which later work for this call continues. Without tracing, it is that of the client."""
+        """The `traceparent` that later work for this call continues: the current span's, or else the client's."""
         span = current_span()
         return span.trace.traceparent(span.id) if span else self.metadata.traceparent
 
@@ -188,7 +194,9 @@ class Context:
 
     @contextmanager
     def begin_wait(self, name: str) -> Iterator[None]:
-        """Let other requests in while this call waits for long. A call that waits in several places counts once.
+        """Mark a block as a long wait, in which the call does not count towards the limit of busy connections.
+
+        Nested waits count once.
 
         `name` is what the call waits for, such as `task t-7`. Its trace shows it.
 
@@ -228,14 +236,22 @@ class Context:
         """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
         metadata = self.metadata
         who = self.identity
-        keys = who.member and f"{who.member}/"  # else one person could use up a key of another
-        idempotency = (keys + self._next_key(), self.fingerprint) if self.fingerprint else None
-        span_id, traceparent = span.trace.next_span() if (span := current_span()) else (0, metadata.traceparent)
+        idempotency = None
+        if self.fingerprint:
+            key_prefix = f"{who.member}/" if who.member else ""  # so that no member can use up another's key
+            idempotency = (key_prefix + self._next_key(), self.fingerprint)
+        if span := current_span():
+            span_id, traceparent = span.trace.next_span()
+        else:
+            span_id = 0
+            traceparent = metadata.traceparent
         trace = TraceContext(
             who.member, metadata.correlation_id, metadata.causation_id, traceparent, metadata.session_id,
             "" if who.role == "agent" else who.role, who.machine, who.address,
         )  # fmt: skip
-        actor = (who.own_name(actor) if who.member or "/" in actor else actor) or metadata.instance_id
+        if who.member or "/" in actor:
+            actor = who.own_name(actor)
+        actor = actor or metadata.instance_id
         if actor.lower() in RESERVED_NAMES:
             raise InvalidParams(f"the name {actor} is reserved; give the instance another one")
         given_ms = self._runner.given_ms()
@@ -286,7 +302,7 @@ class Context:
         for command, params in calls:
             turn = BatchTurn(turn)
             prepared.append((command, _encode(params), replace(self._nested_caller(), turn=turn), turn))
-        return await asyncio.gather(*(self._call_or_error(*each) for each in prepared))
+        return await asyncio.gather(*(self._call_or_error(*arguments) for arguments in prepared))
 
     async def _call_or_error(self, command: str, params: bytes, caller: Caller, turn: BatchTurn) -> Any:
         try:
@@ -297,17 +313,21 @@ class Context:
             turn.end()
 
     async def _call(self, command: str, params: bytes, caller: Caller) -> Any:
+        """Run a nested command, and record in this context whether it changed data, and at which position."""
         changes = not self._runner.is_query(command)
         try:
             result, position, _ = await self._runner.dispatch(command, params, caller)
         except ClaudeBenchError as error:
-            self.has_changed |= changes and error.outcome != "not_done"  # the handler may catch the error
+            if changes and error.outcome != "not_done":
+                self.has_changed = True  # the handler may catch the error
             raise
-        self.has_changed |= changes
+        if changes:
+            self.has_changed = True
         self.position = max(self.position, position, key=parse_position)
         return result
 
     def _nested_caller(self) -> Caller:
+        """Return the caller for a nested command, with the next idempotency key if this call has one."""
         caller = replace(self.caller, transport="", turn=None)
         if not self.fingerprint:
             return caller

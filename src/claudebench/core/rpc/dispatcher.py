@@ -41,6 +41,8 @@ _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
 class Dispatcher:
+    """The runner of commands for all transports. It checks rights and parameters, and applies each policy."""
+
     def __init__(
         self,
         registry: HandlerRegistry,
@@ -69,12 +71,13 @@ class Dispatcher:
         bound = self.registry.find(name, caller.transport)
         who = caller.identity
         if who.member or "/" in caller.metadata.instance_id:
-            caller = replace(caller, metadata=_with_own_name(caller.metadata, who))
+            caller = replace(caller, metadata=_with_full_instance_id(caller.metadata, who))
         command = bound.command
         metadata = caller.metadata
         turn = caller.turn
         with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
-            if span is not NO_SPAN and caller.transport and (agent := metadata.instance_id or metadata.session_id):
+            agent = metadata.instance_id or metadata.session_id
+            if span is not NO_SPAN and caller.transport and agent:
                 span.add(agent=agent)
             context = Context(self, caller)
             started = perf_counter_ns()
@@ -85,12 +88,13 @@ class Dispatcher:
                     request = await self._limit_to_task(request, caller)
                 if command.policy.cache and caller.transport:
                     return await self._run_shared(bound, request, caller)
-                arguments, is_limited = (request, context), bool(caller.transport)
+                arguments = (request, context)
+                is_limited = bool(caller.transport)  # calls inside the server have no rate limit
                 call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_limited)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
                 is_masked = command.right == "read" or who.is_phone  # the reply to an answer contains its task
-                if is_masked and caller.transport and self._mask and not _needs_real(name, result, who):
+                if is_masked and caller.transport and self._mask and not _may_see_secrets(name, result, who):
                     result = await self._mask(result, name)
                 return CommandResult(result, context.position)
             except ClaudeBenchError as error:
@@ -111,9 +115,10 @@ class Dispatcher:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)
 
     async def _limit_to_task(self, request: Any, caller: Caller) -> Any:
-        """Return a request that concerns only the attempt for which a token was issued."""
+        """Restrict a request to the task attempt for which the caller's token was issued, or raise `Unauthorized`."""
         who = caller.identity
-        if (getattr(request, "id", None) or getattr(request, "task_id", who.task)) != who.task:
+        task_id = getattr(request, "id", None) or getattr(request, "task_id", who.task)
+        if task_id != who.task:
             raise Unauthorized(f"this token is for the task {who.task} only")
         if hasattr(request, "epoch"):  # the script refuses a former attempt
             return replace(request, epoch=who.epoch)
@@ -123,7 +128,7 @@ class Dispatcher:
         return request
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
-        """Run a query whose result others can receive, so it must not depend on the connection of this caller."""
+        """Run a cached query. Other callers can receive its result, so it runs without this caller's connection."""
         metadata = caller.metadata
         who = caller.identity
         context = Context(self, Caller(caller.workspace, who, metadata, caller.transport, caller.address))
@@ -154,25 +159,27 @@ def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) 
     except (msgspec.DecodeError, RecursionError):
         issues = find_issues(params, command.input)
         raise InvalidParams(format_issue(issues[0])[:MESSAGE_MAX], errors=issues) from None
-    if command.right != "read" and (who.member or "/" in (getattr(request, "instance_id", None) or "")):
-        request = _with_own_name(request, who)
+    if command.right != "read":
+        involves_member = who.member or "/" in (getattr(request, "instance_id", None) or "")  # `member/instance`
+        if involves_member:
+            request = _with_full_instance_id(request, who)
     if command.changes and caller.metadata.idempotency_key:
         context.fingerprint = fingerprint(command.name, caller, params)
     return request
 
 
-def _needs_real(command: str, result: Any, who: Identity) -> bool:
-    """Whether a query returns real secrets: those of shared state, or of a task that the caller may change or holds."""
+def _may_see_secrets(command: str, result: Any, who: Identity) -> bool:
+    """Return whether a result stays unmasked: shared state, or a task that the caller may change or holds."""
     if command in {"task.get", "task.wait"} and who.has_right("work"):
         holder = result.assigned_to
         return who.may_change(result.member or "") or bool(holder and member_of(holder) == who.member)
     return command == "state.get" and who.has_right("work")
 
 
-def _with_own_name(given: Fields, who: Identity) -> Fields:
+def _with_full_instance_id(fields: Fields, who: Identity) -> Fields:
     """Return a request or its metadata with the full name of the instance, which must be one of the caller's."""
-    instance = getattr(given, "instance_id", None)
-    return replace(given, instance_id=who.own_name(instance)) if instance else given
+    instance = getattr(fields, "instance_id", None)
+    return replace(fields, instance_id=who.own_name(instance)) if instance else fields
 
 
 def fingerprint(name: str, caller: Caller, params: bytes | msgspec.Raw) -> bytes:

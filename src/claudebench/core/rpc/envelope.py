@@ -123,11 +123,13 @@ def check_body(body: bytes) -> None:
         ParseError: the body is not UTF-8, nests deeper than 64, or has more than 10,000 values.
     """
     try:
-        body.isascii() or body.decode()
+        if not body.isascii():
+            body.decode()
     except UnicodeDecodeError as error:
         raise ParseError(f"the body is not UTF-8: {error.reason} at byte {error.start}") from None
     if body.count(b"[") + body.count(b"{") <= DEPTH_MAX and body.count(b",") < VALUES_MAX:
-        return
+        return  # too few brackets and commas to exceed a limit
+    # Brackets and commas in strings do not count. Without escapes, every second piece between quotes is a string.
     unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
     quotes = unescaped.count(b'"')
     structure = unescaped.translate(None, _NO_STRUCTURE).replace(b'""', b"")  # most strings are empty by now

@@ -61,7 +61,7 @@ def encode_subject(frame: Frame) -> bytes:
 
 
 class SubjectSink:
-    """Wakes the calls that wait for an event with a subject. It is a sink of the feed that is never full."""
+    """A sink of the event feed that wakes the calls that wait for an event's subject. It is never full."""
 
     encoder = staticmethod(encode_subject)
     is_full = False
@@ -86,7 +86,7 @@ class SubjectSink:
             self.used_s = monotonic()
 
     def write(self, data: bytes) -> None:
-        for subject in data.decode().split("\n"):  # the last one is ''
+        for subject in data.decode().split("\n"):  # the last one is '', which wakes the calls that accept any subject
             _wake(self.calls.get(subject, ()))
 
     def send_begin(self, position: str) -> None: ...

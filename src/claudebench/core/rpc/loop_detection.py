@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -33,12 +33,17 @@ TOO_MANY_TASKS = (
     f"an agent session can create {AGENT_TASKS_MAX} tasks within an hour, so this one seems to be in a loop; stop "
     "creating tasks. If you do need that many, write them to a file for `claudebench task import`"
 )
-TimedCall = tuple[float, str]  # the time and the idempotency key
+TimedCall = tuple[float, str]  # the time and the idempotency key; a NamedTuple would cost each request a call
+_TIME: Final = 0
+_KEY: Final = 1
 
 
 @dataclass(slots=True)
 class RecentCalls:
-    """Admits `limit` calls for each key within `within_s`. Above `KEYS_MAX`, the key used longest ago is forgotten."""
+    """A sliding window that admits `limit` calls for each key within `within_s` seconds.
+
+    Above `KEYS_MAX` keys, the least recently used one is forgotten.
+    """
 
     limit: int
     within_s: float
@@ -58,9 +63,11 @@ class RecentCalls:
                 del self._calls[next(iter(self._calls))]
             return
         now_s, idempotency_key = call
-        # Stored last, because the first key is forgotten when there are too many.
-        self._calls[key] = calls = [each for each in calls if each[0] > now_s - self.within_s]
-        if idempotency_key and any(each[1] == idempotency_key and each is not call for each in calls):
+        window_start_s = now_s - self.within_s
+        calls = [earlier for earlier in calls if earlier[_TIME] > window_start_s]
+        self._calls[key] = calls  # stored last, because the first key is forgotten when there are too many
+        # A call that creates several tasks is added several times, which is not a repeat.
+        if idempotency_key and any(earlier[_KEY] == idempotency_key and earlier is not call for earlier in calls):
             return  # the store returns the reply of the first call
         if len(calls) >= self.limit:
             raise RateLimited(self.refusal, reason="loop")
@@ -77,8 +84,8 @@ class LoopDetector:
     def __init__(self, *, is_enabled: bool = True, clock: Callable[[], float] = monotonic) -> None:
         self._is_enabled = is_enabled
         self._clock = clock
-        self._equal = RecentCalls(REPEATS_MAX, REPEATS_WITHIN_S, TASK_REPEATED)
-        self._of_agents = RecentCalls(AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S, TOO_MANY_TASKS)
+        self._equal_tasks = RecentCalls(REPEATS_MAX, REPEATS_WITHIN_S, TASK_REPEATED)
+        self._session_tasks = RecentCalls(AGENT_TASKS_MAX, AGENT_TASKS_WITHIN_S, TOO_MANY_TASKS)
 
     @contextmanager
     def watch(self, caller: Caller, tasks: Sequence[object]) -> Iterator[None]:
@@ -95,9 +102,9 @@ class LoopDetector:
         counted: list[tuple[RecentCalls, int]] = []
         if tasks and self._is_enabled and caller.transport and caller.batch_creator is None:
             creator = (caller.workspace, caller.limit_key)
-            counted = [(self._equal, hash((creator, _encode(each)))) for each in tasks]
+            counted = [(self._equal_tasks, hash((creator, _encode(task)))) for task in tasks]
             if caller.transport == "mcp" or caller.metadata.session_id:
-                counted += [(self._of_agents, hash(creator))] * len(tasks)
+                counted += [(self._session_tasks, hash(creator))] * len(tasks)
         try:
             for calls, key in counted:
                 calls.add(key, call)

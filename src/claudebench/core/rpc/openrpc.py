@@ -96,10 +96,10 @@ class ApiDescription:
 
 
 def _servers() -> list[Json]:
-    name = {"workspace": {"default": "default", "description": "[a-z0-9-]{1,40}"}}
+    variables = {"workspace": {"default": "default", "description": "[a-z0-9-]{1,40}"}}
     return [
         {"name": "the default workspace", "url": "/rpc"},
-        {"name": "any workspace", "url": "/w/${workspace}/rpc", "variables": name},
+        {"name": "any workspace", "url": "/w/${workspace}/rpc", "variables": variables},
     ]
 
 
@@ -112,7 +112,7 @@ def _method(command: CommandSpec, request: Json, result: Json, docs: CommandDocs
         "params": list(_params(request)),
         "result": {"name": "result", "schema": result},
         "errors": [{"$ref": f"#/components/errors/{error.__name__}"} for error in _errors(command, docs.errors)],
-        "examples": [_example(each) for each in docs.examples],
+        "examples": [_example(example) for example in docs.examples],
         "x-claudebench": {
             "pattern": command.pattern,
             "consistency": command.consistency,
@@ -135,10 +135,12 @@ def _params(schema: Json) -> Iterator[Json]:
 
 
 def _errors(command: CommandSpec, own_errors: tuple[type[ClaudeBenchError], ...]) -> Iterable[type[ClaudeBenchError]]:
-    named = {*COMMON_ERRORS, *own_errors, *(CHANGE_ERRORS if command.changes else ())}
+    possible = {*COMMON_ERRORS, *own_errors}
+    if command.changes:
+        possible.update(CHANGE_ERRORS)
     if command.policy.rate:
-        named.add(RateLimited)
-    return (error for error in API_ERRORS if error in named)
+        possible.add(RateLimited)
+    return (error for error in API_ERRORS if error in possible)
 
 
 def _example(example: Example) -> Json:

@@ -42,7 +42,7 @@ class BoundCommand:
 
     @cached_property
     def decode(self) -> Callable[[bytes | msgspec.Raw], Any]:
-        """Validates the parameters. It is made by the first call: those of all commands take a sixth of the start."""
+        """The decoder of the parameters. It is created on first use: creating all takes a sixth of the start time."""
         return msgspec.json.Decoder(self.command.input).decode
 
     def call(self, request: Any, context: Context) -> Awaitable[Any]:
@@ -54,6 +54,8 @@ class BoundCommand:
 
 
 class HandlerRegistry:
+    """A server's commands and MCP tools by name."""
+
     def __init__(self, commands: Iterable[CommandSpec], services: Mapping[type, Any]) -> None:
         """Bind every command to the objects in `services`, keyed by type.
 
@@ -121,8 +123,8 @@ def _bind(command: CommandSpec, services: Mapping[type, Any]) -> BoundCommand:
     return BoundCommand(
         command=command,
         function=command.function,
-        before=tuple(services[each] for each in types[:position]),
-        after=tuple(services[each] for each in types[position + 1 :]) if Context in types else None,
+        before=tuple(services[type_] for type_ in types[:position]),
+        after=tuple(services[type_] for type_ in types[position + 1 :]) if Context in types else None,
         instrument=Instrument(command.name, command.pattern.value),
         enforcer=services[ResilienceService].make_enforcer(
             command.name, command.policy, changes=command.changes, cache=_make_cache(command, services)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 class SecurityEventPayload(EventPayload, kw_only=True):
     """Requests of one caller. `kinds` counts them by cause, such as `token` or `host`. Empty fields are omitted.
 
-    `caller` is an address. On a shared server it is the person, or `unknown`, and only the audit has the address.
+    `caller` is an address. On a shared server it is the user, or `unknown`, and only the audit has the address.
     """
 
     caller: str
@@ -49,7 +49,7 @@ EVENTS = (
         "requests were denied, because of their Host, Origin, token or role, or by a hook",
         SecurityEventPayload,
     ),
-    EventType("operator.command_run", "a person ran commands that agents cannot run", SecurityEventPayload),
+    EventType("operator.command_run", "a user ran commands that agents cannot run", SecurityEventPayload),
 )
 DENIED_KINDS = ("host", "origin", "token", "role", "hook")
 DENIED_CODES = frozenset({Unauthorized.code, Blocked.code})
@@ -80,6 +80,14 @@ class SecurityEvent:
     trace: TraceContext = NO_CONTEXT
 
 
+class _ThrottleKey(NamedTuple):
+    """The fields by which events are grouped for throttling. `caller` is `OTHERS` for the shared counter."""
+
+    type: str
+    workspace: str
+    caller: str
+
+
 @dataclass(slots=True)
 class _CallerThrottle:
     """The events of one caller that were counted since its last recorded event."""
@@ -91,6 +99,8 @@ class _CallerThrottle:
 
 
 class SecurityEventRecorder:
+    """The writer of security events, which throttles them for each caller."""
+
     def __init__(
         self, spool: Spool, workspace: str, call_later: Callable[[float, Callable[[], None]], Any] | None = None
     ) -> None:
@@ -100,7 +110,7 @@ class SecurityEventRecorder:
         self._call_later = call_later or asyncio.get_running_loop().call_later
         self.denied = Counter(dict.fromkeys(DENIED_KINDS, 0))  # requests by cause
         self.is_shared: Callable[[], object] = bool  # whether the server has members
-        self._callers: dict[tuple[str, str, str], _CallerThrottle] = {}
+        self._callers: dict[_ThrottleKey, _CallerThrottle] = {}
 
     def record_denied_request(self, error: ClaudeBenchError, kind: str, address: str, path: str) -> None:
         # Not the workspace of the path: the caller has no access to it.
@@ -126,17 +136,19 @@ class SecurityEventRecorder:
             self.record(event)
 
     def record(self, event: SecurityEvent) -> None:
+        """Write a caller's first event at once. Count further ones, to be written as one when the interval ends."""
         if event.outcome == "refused":
             self.denied[event.kind] += 1
-        key = (event.type, event.workspace, event.trace.person + event.caller)
+        key = _ThrottleKey(event.type, event.workspace, event.trace.person + event.caller)
         if key not in self._callers and len(self._callers) >= CALLERS_MAX:
-            key = (event.type, self._workspace, OTHERS)
+            key = _ThrottleKey(event.type, self._workspace, OTHERS)
         throttle = self._callers.get(key)
         if throttle is None:
-            throttle = self._callers[key] = _CallerThrottle()
+            throttle = _CallerThrottle()
+            self._callers[key] = throttle
             throttle.timer = self._call_later(throttle.interval_s, lambda: self._end_interval(key))
             if not self._is_spool_half_full:
-                self._send(event, Counter({event.kind: 1}), key[2])
+                self._send(event, Counter({event.kind: 1}), key.caller)
                 return
         throttle.last = event
         throttle.kinds[event.kind] += 1
@@ -152,12 +164,13 @@ class SecurityEventRecorder:
             if throttle.timer:
                 throttle.timer.cancel()
             if throttle.last:
-                sent.append(self._send(throttle.last, throttle.kinds, key[2]))
+                sent.append(self._send(throttle.last, throttle.kinds, key.caller))
         self._callers.clear()
         if sent:
             await asyncio.wait(sent, timeout=STOP_WITHIN_S)
 
-    def _end_interval(self, key: tuple[str, str, str]) -> None:
+    def _end_interval(self, key: _ThrottleKey) -> None:
+        """Write a caller's counted events as one and double its interval, or forget the caller if it had none."""
         throttle = self._callers[key]
         if throttle.last is None:
             del self._callers[key]
@@ -167,13 +180,14 @@ class SecurityEventRecorder:
         if not self._is_spool_half_full:
             last = throttle.last
             kinds = throttle.kinds
-            throttle.last, throttle.kinds = None, Counter()
-            self._send(last, kinds, key[2])
+            throttle.last = None
+            throttle.kinds = Counter()
+            self._send(last, kinds, key.caller)
 
     def _send(self, event: SecurityEvent, kinds: Counter[str], caller: str = "") -> asyncio.Future[bool]:
         trace = event.trace
         name = (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
-        if caller == OTHERS:  # the last of them does not stand for all
+        if caller == OTHERS:  # the event covers several callers, so it must not name the last one
             trace = TraceContext(role=trace.role)
             name = OTHERS
         origin = Origin(event.workspace, event.instance, trace.encode())
@@ -184,7 +198,8 @@ class SecurityEventRecorder:
 def _command_event(type_: str, command: str, caller: Caller, kind: str, **more: Any) -> SecurityEvent:
     who = caller.identity
     instance = caller.metadata.instance_id
-    workspace = caller.workspace if who.may_use(caller.workspace) else who.workspaces[0]  # it writes nothing to others
+    # A caller must not be able to cause events in a workspace that it may not use.
+    workspace = caller.workspace if who.may_use(caller.workspace) else who.workspaces[0]
     trace = TraceContext.of(who)
     return SecurityEvent(
         type_, workspace, caller.address, kind, command=command, instance=instance, trace=trace, **more

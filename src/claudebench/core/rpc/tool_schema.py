@@ -26,8 +26,9 @@ def input_schema(request: type[msgspec.Struct]) -> Json:
 
 
 def _resolve(schema: Any, definitions: Json, inside: tuple[str, ...]) -> Any:
+    """Return a simplified schema with each `$ref` inlined. `inside` names the enclosing types, to detect a cycle."""
     if isinstance(schema, list):
-        return [_resolve(each, definitions, inside) for each in schema]
+        return [_resolve(subschema, definitions, inside) for subschema in schema]
     if not isinstance(schema, dict):
         return schema
     if ref := schema.get("$ref"):
@@ -37,7 +38,7 @@ def _resolve(schema: Any, definitions: Json, inside: tuple[str, ...]) -> Any:
         siblings = {key: value for key, value in schema.items() if key != "$ref"}
         return _resolve(definitions[name] | siblings, definitions, (*inside, name))
     if "properties" in schema:  # the names of fields are no keywords
-        fields = {name: _resolve(each, definitions, inside) for name, each in schema["properties"].items()}
+        fields = {name: _resolve(subschema, definitions, inside) for name, subschema in schema["properties"].items()}
         return _simplify(schema) | {"properties": fields}
     return {key: _resolve(value, definitions, inside) for key, value in _simplify(schema).items()}
 
@@ -47,10 +48,10 @@ def _simplify(schema: Json) -> Json:
     simple = {key: value for key, value in schema.items() if key not in OMITTED}
     if "default" in simple and simple["default"] is None:
         del simple["default"]
-    kinds = [each for each in simple.get("anyOf", ()) if each != {"type": "null"}]
-    if len(kinds) == 1:
+    variants = [variant for variant in simple.get("anyOf", ()) if variant != {"type": "null"}]
+    if len(variants) == 1:
         del simple["anyOf"]
-        return _simplify(kinds[0]) | simple
+        return _simplify(variants[0]) | simple
     if "enum" in simple and all(isinstance(value, str) for value in simple["enum"]):
         return {"type": "string"} | simple
     return simple

@@ -42,6 +42,7 @@ TYPE_NAMES = {
     inspect.StructType: "an object",
     inspect.DateTimeType: "a time such as 2026-03-01T09:00:00+01:00",
 }
+# The attributes with a type's lower and upper bound, and the unit of these bounds by type.
 BOUNDS: tuple[tuple[str, str, dict[Any, str]], ...] = (
     ("ge", "le", {}),
     ("min_length", "max_length", {inspect.StrType: "characters", inspect.DictType: "members"}),
@@ -70,10 +71,17 @@ def format_issue(issue: Issue) -> str:
 
 
 def _check_value(value: Raw, type_: Any, path: str) -> Iterator[Issue]:
-    if error := _decoder_error(value, type_):
-        inside = _check_inside(value, *_unannotated(type_), path)
-        yield next(inside, {}) or (_locate_issue(error, path, value, type_) | _suggest_value(value, type_))
-        yield from inside
+    """Yield the issues of a value's members. If the value is invalid but no member is, yield its own issue."""
+    error = _decoder_error(value, type_)
+    if not error:
+        return
+    bare_type, bounds = _unannotated(type_)
+    member_issues = _check_inside(value, bare_type, bounds, path)
+    if first_issue := next(member_issues, None):
+        yield first_issue
+        yield from member_issues
+    else:
+        yield _locate_issue(error, path, value, type_) | _suggest_value(value, type_)
 
 
 def _decoder_error(value: bytes | Raw, type_: Any) -> str:
@@ -91,32 +99,35 @@ def _decoder(type_: Any) -> msgspec.json.Decoder[Any]:
 
 
 def _check_inside(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
-    first = bytes(value)[:1]
+    """Yield the issues of an object's or list's members and length. `bounds` are the type's annotations."""
+    first_byte = bytes(value)[:1]
     origin = get_origin(type_) or type_
     if origin in UNION_TYPES:
-        candidates = [each for each in get_args(type_) if _may_be(each, first, value)]
+        candidates = [variant for variant in get_args(type_) if _may_be(variant, first_byte, value)]
         if len(candidates) == 1:
             yield from _check_value(value, candidates[0], path)
-    elif first == b"{" and _is_struct(origin):
+    elif first_byte == b"{" and _is_struct(origin):
         yield from _check_struct(value, type_, path)
-    elif first == b"{" and origin is dict:
+    elif first_byte == b"{" and origin is dict:
         yield from _check_length(value, dict[str, Any], bounds, path)
         yield from _check_dict(value, get_args(type_) or (str, Any), path)
-    elif first == b"[" and origin in LIST_TYPES:
+    elif first_byte == b"[" and origin in LIST_TYPES:
         yield from _check_length(value, list[Any], bounds, path)
-        inner = (get_args(type_) or (Any,))[0]
-        for at, item in enumerate(islice(_decode(value, type=list[Raw]), ITEMS_MAX)):
-            yield from _check_value(item, inner, f"{path}[{at}]")
+        item_type = (get_args(type_) or (Any,))[0]
+        for index, item in enumerate(islice(_decode(value, type=list[Raw]), ITEMS_MAX)):
+            yield from _check_value(item, item_type, f"{path}[{index}]")
 
 
-def _may_be(type_: Any, first: bytes, value: Raw) -> bool:
+def _may_be(type_: Any, first_byte: bytes, value: Raw) -> bool:
     """Whether the JSON kind and the tag of a value match this object or list type."""
     bare, _ = _unannotated(type_)
     origin = get_origin(bare) or bare
     if origin in LIST_TYPES:
-        return first == b"["
-    if first != b"{" or not _is_struct(origin):
-        return first == b"{" and origin is dict
+        return first_byte == b"["
+    if first_byte != b"{":
+        return False
+    if not _is_struct(origin):
+        return origin is dict
     config = origin.__struct_config__
     return not config.tag_field or _decode(value, type=dict[str, Any]).get(config.tag_field) == config.tag
 
@@ -153,8 +164,10 @@ def _check_dict(value: Raw, types: tuple[Any, ...], path: str) -> Iterator[Issue
 
 
 def _check_length(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
-    bounded = Annotated[(type_, *bounds)] if bounds else type_
-    if bounds and (error := _decoder_error(value, bounded)):
+    if not bounds:
+        return
+    bounded: Any = Annotated[(type_, *bounds)]
+    if error := _decoder_error(value, bounded):
         yield _locate_issue(error, path, value, bounded)
 
 
@@ -173,7 +186,8 @@ def _suggest_value(value: Raw, type_: Any) -> Issue:
     is_text = bytes(value)[:1] == b'"'
     if choices := [choice for choice in allowed_values(type_) if isinstance(choice, str)]:
         return _suggest_name(_decode(value, type=str), choices) if is_text else {}
-    if not (prefix := required_prefix(type_)):
+    prefix = required_prefix(type_)
+    if not prefix:
         return {}
     prefixed = f"{prefix}{_decode(value, type=str) if is_text else bytes(value).decode()}"
     return {} if _decoder_error(msgspec.json.encode(prefixed), type_) else {"nearest": prefixed}
@@ -189,6 +203,7 @@ def _join_path(path: str, name: str) -> str:
 
 
 def _locate_issue(error: str, path: str, value: bytes | Raw, type_: Any) -> Issue:
+    """Convert a decoder error for the value at `path` to an issue with the full path."""
     parts = _split(error)
     inner_path = parts["path"] or ""
     message = parts["message"] if inner_path else explain_error(parts["message"], bytes(value), type_)
@@ -222,37 +237,42 @@ def allowed_values(type_: Any) -> Iterator[Any]:
     if get_origin(bare) is Literal:
         yield from get_args(bare)
     elif get_origin(bare) in UNION_TYPES:
-        for each in get_args(bare):
-            if each not in (NoneType, UnsetType):
-                yield from allowed_values(each)
+        for member in get_args(bare):
+            if member not in (NoneType, UnsetType):
+                yield from allowed_values(member)
     elif isinstance(bare, EnumMeta):
-        yield from (each.value for each in bare)  # type: ignore[var-annotated]
+        yield from (member.value for member in bare)  # type: ignore[var-annotated]
 
 
 def required_prefix(type_: Any) -> str:
     """Return the prefix of all values of a type, such as `t-`; empty if it declares none."""
-    extras = (each.extra or {} for each in _members(inspect.type_info(type_)) if isinstance(each, inspect.Metadata))
-    return next((extra["prefix"] for extra in extras if "prefix" in extra), "")
+    for member in _members(inspect.type_info(type_)):
+        if isinstance(member, inspect.Metadata) and member.extra and "prefix" in member.extra:
+            prefix: str = member.extra["prefix"]
+            return prefix
+    return ""
 
 
 def _describe_type(type_: Any) -> str:
-    choices = [str(each) for each in allowed_values(type_)]
-    descriptions = [text for each in _members(inspect.type_info(type_)) if (text := _describe_member(each))]
+    """Describe the valid values of a type for an error message, such as `text or a list`."""
+    choices = [str(value) for value in allowed_values(type_)]
     if choices:
         return f"one of {', '.join(choices)}" if len(choices) > 1 else choices[0]
-    return " or ".join(dict.fromkeys(descriptions))
+    descriptions = [_describe_member(member) for member in _members(inspect.type_info(type_))]
+    return " or ".join(description for description in dict.fromkeys(descriptions) if description)
 
 
 def _members(info: inspect.Type) -> Iterator[inspect.Type]:
     """Yield the members of a union except null; yield any other type itself."""
     union = info.type if isinstance(info, inspect.Metadata) else info
     if isinstance(union, inspect.UnionType):
-        yield from (each for each in union.types if not isinstance(each, inspect.NoneType))
+        yield from (member for member in union.types if not isinstance(member, inspect.NoneType))
     else:
         yield info
 
 
 def _describe_member(info: inspect.Type) -> str:
+    """Describe one member of a union, such as `a whole number from 1 to 100`; '' if its type has no name."""
     description = ""
     while isinstance(info, inspect.Metadata):
         form = (info.extra or {}).get("form")
@@ -261,7 +281,7 @@ def _describe_member(info: inspect.Type) -> str:
     if pattern := getattr(info, "pattern", None):
         return description or f"text that matches {pattern}"
     name = TYPE_NAMES.get(type(info), "")
-    return name and "".join((name, *_describe_bounds(info)))
+    return name + "".join(_describe_bounds(info)) if name else ""
 
 
 def _describe_bounds(info: inspect.Type) -> Iterator[str]:
@@ -282,8 +302,10 @@ def _show_value(value: bytes) -> str:
     kind = VALUE_NAMES.get(value[:1])
     if kind in (None, "a text") and len(value) <= SHOWN_MAX:
         return value.decode(errors="replace")
-    size = len(msgspec.json.decode(value)) if kind else 0
-    return f"{kind} of {size}" if size else kind or "that number"
+    if kind is None:
+        return "that number"
+    size = len(msgspec.json.decode(value))
+    return f"{kind} of {size}" if size else kind
 
 
 def check_size(field: str, text: bytes, bytes_max: int) -> bytes:
