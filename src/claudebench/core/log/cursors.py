@@ -131,7 +131,9 @@ class CursorLag(NamedTuple):
 
 
 class GroupState(NamedTuple):
-    """`behind_ms` is the age of the oldest event that a consumer group has not handled.
+    """A summary of how far a consumer group is behind.
+
+    `behind_ms` is the age of the oldest event that the group has not handled.
 
     With `has_gap`, it has missed events, which the log no longer has. The audit is reported as the group `AUDIT`.
     """
@@ -211,8 +213,13 @@ class Cursors:
         """
         if not 0 < lease_ms <= LEASE_MAX_MS:
             raise ValueError(f"the lease of a partition must be from 1 to {LEASE_MAX_MS} ms, not {lease_ms}")
-        options = ("" if epoch is None else epoch, int(live), int(whole), int(fences is None))
-        known = [value for fence in (fences or {}).items() for value in fence]
+        epoch_argument = "" if epoch is None else epoch
+        renews_all = fences is None
+        options = (epoch_argument, int(live), int(whole), int(renews_all))
+        known: list[int] = []
+        if fences:
+            for partition, fence in fences.items():
+                known += (partition, fence)
         origin = Origin(workspace, given_ms=self.given_ms())
         arguments = (*origin.script_arguments, group, holder, lease_ms, *options, *known)
         share, *values = await self.connection.run(TAKE, workspace, *arguments)
@@ -227,7 +234,8 @@ class Cursors:
         Raises:
             Stale: another process holds the partition now.
         """
-        if await self.commit_all(workspace, [lease], lease_ms):
+        lost_partitions = await self.commit_all(workspace, [lease], lease_ms)
+        if lost_partitions:
             raise Stale("another process holds the partition now")
 
     async def commit_all(self, workspace: str, leases: Sequence[PartitionLease], lease_ms: int) -> set[int]:
@@ -293,12 +301,13 @@ class Cursors:
     async def states(self, workspace: str) -> list[GroupState]:
         """Return how far each consumer group is behind, which is cheaper than `lag`."""
         values = await self.connection.run(GROUP_LAGS, workspace, self.given_ms())
-        rows = zip(*(values[at::4] for at in range(4)), strict=True)
+        rows = zip(values[::4], values[1::4], values[2::4], values[3::4], strict=True)
         return [GroupState(name.decode(), behind_ms, dead, bool(has_gap)) for name, behind_ms, dead, has_gap in rows]
 
     async def lag(self, workspace: str, group: str) -> list[CursorLag]:
         """Return the lag in each partition. At most 1,000 events are counted."""
         is_exact, *values = await self.connection.run(LAG, workspace, self.given_ms(), group)
+        # The reply is flat, with eight values for each partition: the fields of `CursorLag` from `partition` to `gap`.
         rows = ([_text(value) for value in values[at : at + 8]] for at in range(0, len(values), 8))
         return [CursorLag._make((group, *row, bool(is_exact))) for row in rows]
 

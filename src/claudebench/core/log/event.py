@@ -83,7 +83,9 @@ class TraceContext(msgspec.Struct, rename="camel", omit_defaults=True, frozen=Tr
     @property
     def person(self) -> str:
         """The member, `owner`, or '' on a server without members and for changes of the server itself."""
-        return self.member or (self.machine and OWNER)
+        if self.member:
+            return self.member
+        return OWNER if self.machine else ""
 
     def encode(self) -> bytes:
         """Return the field `meta` of an event: JSON, or nothing for an empty context."""
@@ -162,7 +164,7 @@ class Catalogue:
 
 
 class CursorGapPayload(EventPayload):
-    """Events after `from`, up to `to`, were trimmed before the consumer group had read them."""
+    """The payload of `cursor.gap`: events after `from`, up to `to`, were trimmed before the group had read them."""
 
     group: str
     partition: int
@@ -187,7 +189,10 @@ class GapsResolvedPayload(EventPayload):
 
 
 class ConsumerSuspended(EventPayload):
-    """A consumer ended no attempt for `silentMs`, although events waited. Others continue with its partitions."""
+    """The payload of `consumer.suspended`: a consumer ended no attempt for `silentMs`, although events waited.
+
+    Other consumers take over its partitions.
+    """
 
     group: str
     consumer: str

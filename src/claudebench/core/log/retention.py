@@ -49,7 +49,7 @@ class LogTrimmer:
         return int(trimmed)
 
     def problem(self) -> str:
-        """Return the workspace of a consumer group that lost events, and what to do; or ''."""
+        """Return a message for the operator if a consumer group has missed events, or ''."""
         if not self.workspaces_with_gaps:
             return ""
         name = min(self.workspaces_with_gaps)

@@ -36,7 +36,10 @@ RETRY_AFTER_S = 0.1
 
 
 class SpooledEvent(msgspec.Struct):
-    """`writer` and `number` identify the last attempt to send the event, if the store may have written it."""
+    """An event that the store has not acknowledged yet.
+
+    `writer` and `number` identify the last attempt to send it, if the store may have written it.
+    """
 
     origin: Origin
     type: str
@@ -57,6 +60,8 @@ class DroppedEvents(msgspec.Struct):
 
 
 class Spool:
+    """An event writer that buffers events in memory while the store is unavailable, and sends them later."""
+
     def __init__(
         self, log: EventLog, size: int = SPOOL_SIZE, *, clock: Callable[[], float] = time, tracer: Tracer = NO_TRACER
     ) -> None:
@@ -106,12 +111,13 @@ class Spool:
             await self._work.wait()
             batch = [self._waiting.popleft() for _ in range(min(REPLAY_BATCH, len(self._waiting)))]
             self._in_flight += len(batch)
-            done = await asyncio.gather(*map(self._resend, batch))
+            acknowledged = await asyncio.gather(*map(self._resend, batch))
             self._in_flight -= len(batch)
-            self._waiting.extendleft(event for event, ok in zip(reversed(batch), reversed(done), strict=True) if not ok)
+            failed = [event for event, is_written in zip(batch, acknowledged, strict=True) if not is_written]
+            self._waiting.extendleft(reversed(failed))  # back to the front, in their original order
             if not self._waiting and not self._enqueue_drop_reports():
                 self._work.clear()
-            if not all(done):
+            if not all(acknowledged):
                 await asyncio.sleep(RETRY_AFTER_S)
 
     async def _resend(self, event: SpooledEvent) -> bool:
@@ -122,7 +128,7 @@ class Spool:
         return False
 
     def _begin_repeat(self, event: SpooledEvent) -> Span | NoSpan:
-        """Continue the trace of the event, whose `span_id` is that of the first attempt."""
+        """Begin a span for another attempt in the event's trace. It does not reuse the first attempt's span id."""
         event.origin = replace(event.origin, span_id=0)
         if not self._log.connection.is_up:  # each event is tried ten times a second then
             return NO_SPAN
@@ -158,7 +164,9 @@ class Spool:
             return False
         error = reply.exception()
         if isinstance(error, ClaudeBenchError) and error.outcome == "not_done":
-            event.writer, event.number = "", 0  # nothing was written, so the next attempt has no predecessor
+            # Nothing was written, so the next attempt has no predecessor.
+            event.writer = ""
+            event.number = 0
         return error is None
 
     def _keep(self, event: SpooledEvent) -> None:
@@ -169,6 +177,7 @@ class Spool:
         self._work.set()
 
     def _drop(self, event: SpooledEvent) -> None:
+        """Count an event that does not fit into the buffer, for its workspace's report of dropped events."""
         self.dropped += 1
         self._work.set()
         now = self._clock()
@@ -176,9 +185,11 @@ class Spool:
         if dropped is None:
             if len(self._dropped_by_workspace) >= self._size:
                 return
-            dropped = self._dropped_by_workspace[event.origin.workspace] = DroppedEvents(now, now)
+            dropped = DroppedEvents(now, now)
+            self._dropped_by_workspace[event.origin.workspace] = dropped
         dropped.last = now
-        dropped.unknown += bool(event.writer)
+        if event.writer:
+            dropped.unknown += 1
         dropped.kinds[event.kind] += 1
 
     def _enqueue_drop_reports(self) -> bool:

@@ -36,7 +36,7 @@ POLL_S = 0.05
 
 
 class LogBounds(NamedTuple):
-    """`trimmed` is the last position that was removed from the log, `last` the newest one; '' if there is none."""
+    """The bounds of a log: `trimmed` is the last removed position and `last` the newest one; '' if there is none."""
 
     trimmed: str
     last: str
@@ -60,7 +60,7 @@ class PositionCheck(NamedTuple):
 
 
 class EventPage(NamedTuple):
-    """Events in log order. Pass `next` as `after` to read the next page; `trimmed` is that of `LogBounds`."""
+    """A page of events in log order. Pass `next` as `after` to read the next page. See `LogBounds` for `trimmed`."""
 
     events: list[Event]
     has_more: bool
@@ -70,7 +70,7 @@ class EventPage(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventSearch:
-    """Selects events by type (`task.*`), subject, actor and words, each of which their JSON contains in any case.
+    """A filter for events by type (`task.*`), subject, actor and words. All words must occur; case is ignored.
 
     Events at the positions `after` and `before` do not match.
     """
@@ -95,6 +95,8 @@ class FoundEvents(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class EventLog:
+    """The reader and writer of all workspaces' event logs."""
+
     connection: Connection
     catalogue: Catalogue
 
@@ -128,7 +130,7 @@ class EventLog:
         self.catalogue.check_type(type_)
         self.connection.on_change(origin.workspace)
         arguments = (*origin.script_arguments, type_, subject, payload, *attempt, *previous)
-        # Not through the router of a Cluster, which would send it again on another socket than that of its writer.
+        # Bypass a Cluster's router: it may resend the call on another socket, but a writer must be one socket.
         return self.connection.at(origin.workspace).run(
             APPEND_ONCE, origin.workspace, *arguments, span_id=origin.span_id
         )
@@ -194,10 +196,13 @@ class EventLog:
             TimedOut: the log still lacks the event after `timeout_ms`.
         """
         deadline = monotonic() + timeout_ms / 1000
-        while (seen := await self.check_position(workspace, position)).has_lost(position):
+        while True:
+            check = await self.check_position(workspace, position)
+            if not check.has_lost(position):
+                return
             if monotonic() >= deadline:
                 message = f"the log has no event {position}; the store may have lost it"
-                raise TimedOut(message, position=seen.last, reason="position")
+                raise TimedOut(message, position=check.last, reason="position")
             await asyncio.sleep(POLL_S)
 
     async def check_position(self, workspace: str, position: str) -> PositionCheck:
@@ -222,6 +227,6 @@ def decode_event(position: str, fields: list[bytes]) -> Event:
         session_id=trace.session_id,
         partition_key=values.get(b"partitionKey", b"").decode(),
         role=trace.role,
-        member=trace.machine and trace.person,
+        member=trace.person if trace.machine else "",
         machine=trace.machine,
     )

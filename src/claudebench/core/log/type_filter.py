@@ -27,7 +27,8 @@ class TypeFilter:
         if matches is None:
             if len(self._cache) >= CACHED_TYPES_MAX:
                 self._cache.clear()
-            matches = self._cache[type_] = type_ in self.patterns or type_.startswith(self._prefixes)
+            matches = type_ in self.patterns or type_.startswith(self._prefixes)
+            self._cache[type_] = matches
         return matches
 
 
