@@ -8,7 +8,10 @@ from claudebench.core.log.event import EventPayload, EventType
 
 
 class StoreRolledBack(EventPayload):
-    """The events after `from` are lost, at least up to `to`. Unless `certain`, they only may be, and `to` is ''."""
+    """The payload of `store.rolled_back`: the events after `from` are lost, at least up to `to`.
+
+    If `certain` is false, the loss is only possible, and `to` is ''.
+    """
 
     from_: str = msgspec.field(name="from")
     to: str
@@ -16,7 +19,10 @@ class StoreRolledBack(EventPayload):
 
 
 class PrimaryChanged(EventPayload):
-    """Positions skip 15 seconds here, so that they differ from those that the former primary still issues."""
+    """The payload of `store.primary_changed`.
+
+    Positions skip 15 seconds at this event, so that they differ from those that the former primary still issues.
+    """
 
 
 EVENTS = (

@@ -1,4 +1,4 @@
-"""A server as the witness of its own changes.
+"""Detects lost changes by comparing the store with what this server has acknowledged.
 
 Before its first change of a workspace on a socket, `check.lua` compares the workspace with what this server has
 acknowledged there, and lists it as a writer until it stops. A store keeps a prefix of its writes. So after a restart or
@@ -36,10 +36,10 @@ log = structlog.get_logger("claudebench")
 CHECK = LuaScript(__package__, "check")
 SCRIPTS = (CHECK,)
 SKIPPED = 100_000
-"""More numbers than other servers are expected to have issued in the time that is lost."""
+"""How far counters jump after a loss: more than other servers are expected to have issued in the lost period."""
 CONFIRM_WITHIN_MS = 10_000
 DOUBT_S = 60.0
-"""For so long, a new store process may also have lost a whole workspace, or the entry of one of its writers."""
+"""For this long after a new store process appears, checks assume that it may have lost a workspace or a writer."""
 CHECK_EVERY_S = 0.25
 CHECKS_AT_ONCE = 200
 LEAVE_WITHIN_S = 1.0
@@ -47,7 +47,10 @@ _is_position = re.compile(rb"\d{13}-\d{1,16}").fullmatch
 
 
 class Witness(ChangeObserver):
-    """`server` is the name of this server, `servers` returns those of all that run."""
+    """The observer that records this server's acknowledged changes and checks that the store still has them.
+
+    `server` is this server's name. `servers` returns the names of all running servers.
+    """
 
     def __init__(
         self, connection: Connection, file: WitnessFile, server: str, servers: Callable[[], Collection[str]], *,
@@ -60,7 +63,7 @@ class Witness(ChangeObserver):
         self._skip = 0 if is_embedded else SKIPPED  # the file has all numbers of an embedded store
         self._wait_ms = 0 if is_embedded else CONFIRM_WITHIN_MS
         self._known = {NO_WORKSPACE, *file.entries}
-        self._unsettled: set[str] = set()
+        self._unsettled: set[str] = set()  # the workspaces that must be checked again
         self._doubted_until_s: dict[tuple[str, str], float] = {}  # by run_id and promotion
         self._generation = 0
         self._former_servers: set[str] = set()
@@ -71,23 +74,25 @@ class Witness(ChangeObserver):
         Raises:
             ClaudeBenchError: the store did not reply.
         """
-        self._known.update(each.decode() for each in await self._connection.run(ADD, NO_WORKSPACE, ""))
+        stored_workspaces = await self._connection.run(ADD, NO_WORKSPACE, "")
+        self._known.update(name.decode() for name in stored_workspaces)
+        doubt_s = DOUBT_S if self._file.was_interrupted else 0.0
         for primary in self._connection.primaries:
-            self._doubted_until_s[primary.run_id, primary.promotion] = (
-                monotonic() + DOUBT_S * self._file.was_interrupted
-            )
-            primary.witness = self._connection.witness = self
-        skip = self._skip
-        self._skip = self._skip if self._file.is_original else SKIPPED
+            self._doubted_until_s[primary.run_id, primary.promotion] = monotonic() + doubt_s
+            primary.witness = self
+            self._connection.witness = self
+        usual_skip = self._skip
+        if not self._file.is_original:  # a new or copied file may lack numbers that were issued
+            self._skip = SKIPPED
         await self._check_due()
-        self._skip = skip
+        self._skip = usual_skip
 
     async def run(self) -> None:
         """Check the workspaces again after a reconnect, a move, or the end of another server, until cancelled."""
         await every(CHECK_EVERY_S, self._check_due, self._connection.idle.sleep)
 
     async def stop(self) -> None:
-        """End the entries of this server as a writer. Where this write survives, all its earlier ones do."""
+        """Remove this server from each workspace's writers. If this write survives a crash, all earlier ones do."""
         with suppress(ClaudeBenchError, TimeoutError):
             async with asyncio.timeout(LEAVE_WITHIN_S):
                 for primary in self._connection.primaries:
@@ -95,14 +100,17 @@ class Witness(ChangeObserver):
                     await asyncio.gather(*(primary.command("HDEL", key, self._file.writer) for key in keys))
 
     def check(self, primary: Connection, workspace: str) -> asyncio.Future[Any]:
+        """Send `check.lua`, which compares a workspace with the last position and number in the witness file."""
         self._known.add(workspace)
         entry = self._file.entries.get(workspace)
         run = primary.run_id
         servers = self._servers()
-        position, number = (entry.position, entry.number) if entry else (b"", 0)
+        position = entry.position if entry else b""
+        number = entry.number if entry else 0
         doubt_s = DOUBT_S if len(servers) > 1 or primary.promotion else 0
-        is_doubted = self._doubted_until_s.setdefault((run, primary.promotion), monotonic() + doubt_s) > monotonic()
-        runs = " ".join(each.run_id for each in (primary, *self._connection.primaries))
+        doubted_until_s = self._doubted_until_s.setdefault((run, primary.promotion), monotonic() + doubt_s)
+        is_doubted = doubted_until_s > monotonic()
+        runs = " ".join(node.run_id for node in (primary, *self._connection.primaries))
         arguments = (self._file.writer, self._server, run, runs, " ".join(servers), position, number)
         reply = primary.command(
             *("EVAL", CHECK.text, 1, prefix(workspace), *Origin(workspace).script_arguments),  # never NOSCRIPT
@@ -115,19 +123,28 @@ class Witness(ChangeObserver):
         self._unsettled.update(self._known)
 
     def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
+        """Pop the changes whose reply has arrived, and save each workspace's latest position in the witness file."""
         changed = {}
-        while changes and changes[0][1].done():
-            workspace, reply = changes.popleft()
-            result = None if reply.cancelled() or reply.exception() else reply.result()
+        while changes:
+            workspace, reply = changes[0]
+            if not reply.done():
+                break
+            changes.popleft()
+            if reply.cancelled() or reply.exception():
+                continue
+            result = reply.result()
             position = result[0] if type(result) is list and result else result
             if type(position) is bytes and _is_position(position):
-                entry = changed[workspace] = self._file.entry(workspace)
-                if position[:13] >= entry.position[:13]:  # a repeated call returns the position of the first one
+                entry = self._file.entry(workspace)
+                changed[workspace] = entry
+                # Compare the 13 digits of milliseconds: a repeated call returns the first call's older position.
+                if position[:13] >= entry.position[:13]:
                     entry.position = position
         for entry in changed.values():
             self._file.save(entry)
 
     async def reserve(self, workspace: str, number: int = 0) -> None:
+        """Record an issued number in the witness file. 0 stands for the newest task's number."""
         if not number:
             with suppress(ClaudeBenchError):  # the change has taken effect
                 key = prefix(workspace) + KEYS["meta"].tail
@@ -135,30 +152,38 @@ class Witness(ChangeObserver):
         await self._file.reserve(workspace, number)
 
     async def testify(self, workspace: str, position: str, number: int) -> None:
+        """Check a workspace for lost changes against the last position and task number in the SQL record."""
         entry = self._file.entry(workspace)
         primary = self._connection.at(workspace)
-        await self.check(primary, workspace)  # the own position, which is replaced next
-        entry.position, entry.number = position.encode(), max(entry.number, number)
+        await self.check(primary, workspace)  # first with this server's own position, which is replaced next
+        entry.position = position.encode()
+        entry.number = max(entry.number, number)
         await self.check(primary, workspace)
 
     def _on_checked(self, primary: Connection, workspace: str, position: bytes, reply: asyncio.Future[Any]) -> None:
+        """Apply the reply of `check.lua` for `position`: update the witness file, and log a loss if there was one."""
         if reply.cancelled() or reply.exception():
             return
         primary.checked.add(workspace)
-        report, number, is_unsettled = reply.result()
-        (self._unsettled.add if is_unsettled else self._unsettled.discard)(workspace)
-        if report or number:
+        position_after_loss, number, is_unsettled = reply.result()
+        if is_unsettled:
+            self._unsettled.add(workspace)
+        else:
+            self._unsettled.discard(workspace)
+        if position_after_loss or number:
             entry = self._file.entry(workspace)
             entry.number = max(entry.number, number)  # the skipped numbers can be lost, too
-            entry.position = report if report and entry.position == position else entry.position
+            if position_after_loss and entry.position == position:
+                entry.position = position_after_loss
             self._file.save(entry)
-        if report:
+        if position_after_loss:
             log.error("the store has lost changes, or may have; run: claudebench data loss", workspace=workspace)
             self._connection.on_change(workspace)
             with suppress(ClaudeBenchError):  # the list of workspaces may have lost this one
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)
 
     async def _check_due(self) -> None:
+        """Check the unsettled workspaces; after a reconnect or the end of another server, check all."""
         generation = self._connection.generation
         servers = set(self._servers())
         if generation != self._generation or self._former_servers - servers:
@@ -167,6 +192,7 @@ class Witness(ChangeObserver):
         self._former_servers = servers
         names = [name for name in self._unsettled if self._connection.at(name).is_up]
         for start in range(0, len(names), CHECKS_AT_ONCE):
-            await asyncio.wait([self.check(self._connection.at(each), each) for each in names[start:][:CHECKS_AT_ONCE]])
+            batch = names[start : start + CHECKS_AT_ONCE]
+            await asyncio.wait([self.check(self._connection.at(name), name) for name in batch])
         if self._unsettled:
             self._connection.idle.wake()

@@ -22,16 +22,18 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 
 WITNESS_FILE = "witness"
 LINE_BYTES = 128  # divides a sector, so a line is never half written
+# Numbers are reserved in blocks, whose size adapts to the load.
 BLOCK_MIN = 10
 BLOCK_MAX = 5_000
-BUSY_S, QUIET_S = 1.0, 5.0  # the times between two reservations at which a block doubles, and is small again
-EXACT = "exact"
+BUSY_S = 1.0  # the block doubles if two reservations are closer than this
+QUIET_S = 5.0  # the block is reset if they are further apart than this
+EXACT = "exact"  # the header's state if the file can be trusted after a reboot; otherwise the state is the boot id
 _LINE = re.compile(rb"([a-z0-9_-]{1,40}) (\d{13}-\d{1,16}|) (\d{1,12}) +\n")
 
 
 @dataclass(slots=True)
-class Testimony:
-    """What a server knows of a workspace: the last position that it acknowledged, and a number above all it issued."""
+class WitnessEntry:
+    """A workspace's line in the file: the last acknowledged position, and an upper bound of the issued numbers."""
 
     workspace: bytes
     offset: int
@@ -44,7 +46,11 @@ class Testimony:
 
 
 class WitnessFile:
-    """`writer` stays the same while the file is exact. `is_original` is False for a new or copied file."""
+    """An open witness file, with one entry for each workspace.
+
+    `writer` identifies the file in the store. It is replaced if the file may have missed changes. `is_original` is
+    False for a new or copied file.
+    """
 
     def __init__(self, path: Path, *, must_sync: bool, is_store_synced: bool = False) -> None:
         """Open and lock the file. If another server of the directory has it, this one keeps its own in memory."""
@@ -59,48 +65,64 @@ class WitnessFile:
             self.path = None
         content = os.read(self._fd, os.fstat(self._fd).st_size)
         self._inode = str(os.fstat(self._fd).st_ino)
-        writer, inode, state, *_ = *content[:LINE_BYTES].decode(errors="replace").split(), "", "", ""
+        header = content[:LINE_BYTES].decode(errors="replace").split()
+        writer, inode, state = [*header, "", "", ""][:3]  # missing fields are empty
         self.is_original = inode == self._inode
         is_exact = self.is_original and state in {EXACT, _boot_id()}
         self.was_interrupted = bool(content) and not is_exact and state != EXACT
         self.writer = writer if is_exact else secrets.token_hex(8)
-        self.entries: dict[str, Testimony] = {}
+        self.entries: dict[str, WitnessEntry] = {}
         self._end = max(LINE_BYTES, len(content) - len(content) % LINE_BYTES)
         for offset in range(LINE_BYTES, self._end, LINE_BYTES):
             if line := _LINE.fullmatch(content, offset, offset + LINE_BYTES):
-                self.entries[line[1].decode()] = Testimony(line[1], offset, line[2], int(line[3]), int(line[3]))
+                workspace, position, digits = line.groups()
+                number = int(digits)
+                self.entries[workspace.decode()] = WitnessEntry(
+                    workspace, offset, position, number, synced_number=number
+                )
         self._write_header(EXACT if is_store_synced else _boot_id())
 
     def close(self) -> None:
-        self._sync()  # before the header claims it
+        self._sync()  # the entries must be on disk before the header declares them exact
         self._write_header(EXACT)
         os.close(self._fd)
         self._fd = -1  # for a reply that is still on its way
 
-    def entry(self, workspace: str) -> Testimony:
-        if (found := self.entries.get(workspace)) is None:
-            found = self.entries[workspace] = Testimony(workspace.encode(), self._end)
+    def entry(self, workspace: str) -> WitnessEntry:
+        """Return a workspace's entry; create it at the end of the file if there is none."""
+        entry = self.entries.get(workspace)
+        if entry is None:
+            entry = WitnessEntry(workspace.encode(), self._end)
+            self.entries[workspace] = entry
             self._end += LINE_BYTES
-        return found
+        return entry
 
-    def save(self, entry: Testimony) -> None:
+    def save(self, entry: WitnessEntry) -> None:
         self._write(b"%b %b %d" % (entry.workspace, entry.position, entry.number), entry.offset)
 
     async def reserve(self, workspace: str, number: int) -> None:
-        """Return when a number may be acknowledged. The next block is reserved early, so few calls wait."""
+        """Wait until the file covers `number`, so that it can be acknowledged and is never issued again.
+
+        The next block of numbers is reserved when half of the current one is used, so few calls wait for the disk.
+        """
         entry = self.entry(workspace)
-        ahead = 0 if workspace == NO_WORKSPACE else entry.block  # `_` has no log; only its exact number shows a loss
-        if number + ahead // 2 > entry.number:
+        uses_blocks = workspace != NO_WORKSPACE  # `_` has no log; only its exact number shows a loss
+        margin = entry.block // 2 if uses_blocks else 0
+        if number + margin > entry.number:
             pause_s = monotonic() - entry.reserved_s
             entry.reserved_s = monotonic()
-            entry.block = BLOCK_MIN if pause_s > QUIET_S else min(entry.block << (pause_s < BUSY_S), BLOCK_MAX)
-            entry.number = max(entry.number, number + (ahead and entry.block))
+            if pause_s > QUIET_S:
+                entry.block = BLOCK_MIN
+            elif pause_s < BUSY_S:
+                entry.block = min(entry.block * 2, BLOCK_MAX)
+            reserved_up_to = number + entry.block if uses_blocks else number
+            entry.number = max(entry.number, reserved_up_to)
             self.save(entry)
             entry.syncing = asyncio.create_task(self._sync_number(entry)) if self._must_sync else None
         if number > entry.synced_number and entry.syncing:
             await asyncio.shield(entry.syncing)
 
-    async def _sync_number(self, entry: Testimony) -> None:
+    async def _sync_number(self, entry: WitnessEntry) -> None:
         number = entry.number
         await asyncio.to_thread(self._sync)
         entry.synced_number = max(entry.synced_number, number)
