@@ -34,8 +34,10 @@ class Histogram:
     def record(self, us: int) -> None:
         """Add a duration in microseconds; less than 1 counts as 1."""
         us = us if us > 0 else 1
-        shift = us.bit_length() - 1
-        index = (shift << _BUCKET_BITS) + ((us << _BUCKET_BITS >> shift) & 7)
+        # The highest bit selects the power of two, and the three bits after it one of its eight buckets.
+        exponent = us.bit_length() - 1
+        eighth = ((us << _BUCKET_BITS) >> exponent) & 7
+        index = (exponent << _BUCKET_BITS) + eighth
         self.buckets[index if index < _BUCKETS else _BUCKETS - 1] += 1
         self.count += 1
         self.total_us += us
@@ -58,7 +60,8 @@ class Histogram:
         start = 0
         total = 0
         for edge_us in edges_us:
-            end = edge_us.bit_length() - 1 << _BUCKET_BITS
+            exponent = edge_us.bit_length() - 1
+            end = exponent << _BUCKET_BITS
             total += sum(self.buckets[start:end])
             counts.append(total)
             start = end
@@ -81,6 +84,7 @@ class Histogram:
 
 
 def _upper_us(index: int) -> float:
-    shift = index >> _BUCKET_BITS
-    bucket = index & 7
-    return (1 << shift) * (1 + (bucket + 1) / 8)
+    """Return the upper edge of a bucket in microseconds."""
+    exponent = index >> _BUCKET_BITS
+    eighth = index & 7
+    return (1 << exponent) * (1 + (eighth + 1) / 8)

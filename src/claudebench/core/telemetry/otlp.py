@@ -56,9 +56,9 @@ class OtlpSender:
     """Sends traces to the collector of the `OTEL_EXPORTER_OTLP_*` variables."""
 
     def __init__(self, server: str, version: str) -> None:
-        """`server` is the name of this server, which differs from those of the others of its store."""
-        own = {"service.name": "claudebench", "service.version": version, "service.instance.id": server}
-        resource = Resource.create({**own, **OTELResourceDetector().detect().attributes})
+        """Configure the sender. `server` is this server's name, which is unique among the servers of its store."""
+        defaults = {"service.name": "claudebench", "service.version": version, "service.instance.id": server}
+        resource = Resource.create({**defaults, **OTELResourceDetector().detect().attributes})
         self._provider = TracerProvider(resource=resource, shutdown_on_exit=False)
         self._resource = [_attribute(name, value) for name, value in resource.attributes.items()]
         self._url = _variable("ENDPOINT", "http://localhost:4318")
@@ -75,6 +75,7 @@ class OtlpSender:
             self._http.cert = (certificate, _variable("CLIENT_KEY"))
 
     def send(self, traces: Sequence[TracePart]) -> str:
+        """Send traces to the collector. Return why that failed, or '' on success."""
         try:
             body = encode(traces, self._resource).SerializeToString()
             body = gzip.compress(body) if self._is_compressed else body
@@ -132,11 +133,14 @@ def encode(traces: Sequence[TracePart], resource: Sequence[KeyValue] = ()) -> Ex
 
 def _add_span(target: trace_pb2.Span, span: Span, part: TracePart) -> None:
     offset_ns = part.clock_offset_ns
-    target.trace_id, target.span_id, target.name = bytes.fromhex(part.trace_id), span.id.to_bytes(8), span.name
+    target.trace_id = bytes.fromhex(part.trace_id)
+    target.span_id = span.id.to_bytes(8)
+    target.name = span.name
     if span.parent:
         target.parent_span_id = span.parent.to_bytes(8)
     target.kind = KINDS.get(span.kind, trace_pb2.Span.SPAN_KIND_INTERNAL)
-    target.start_time_unix_nano, target.end_time_unix_nano = span.started_ns + offset_ns, span.ended_ns + offset_ns
+    target.start_time_unix_nano = span.started_ns + offset_ns
+    target.end_time_unix_nano = span.ended_ns + offset_ns
     target.attributes.extend(_named_attributes(span.kind, span.name, part.workspace))
     if span.details:
         details = ((ATTRIBUTES.get(name, f"claudebench.{name}"), value) for name, value in span.details.items())

@@ -57,19 +57,19 @@ class EventLoopMonitor:
 
     def find_stalls(self, begin_ns: int, end_ns: int) -> list[Stall]:
         """Return the stalls between two times, the newest first, including one that has not ended."""
-        found = []
+        stalls = []
         if self._due_ns and self._clock() - self._due_ns > STALL_NS:
-            found.append(Stall(max(self._due_ns, begin_ns), end_ns))
+            stalls.append(Stall(max(self._due_ns, begin_ns), end_ns))
         for stall in reversed(self.stalls):
             if stall.end_ns <= begin_ns:
                 break
             if stall.begin_ns < end_ns:
-                found.append(Stall(max(stall.begin_ns, begin_ns), min(stall.end_ns, end_ns)))
-        return found
+                stalls.append(Stall(max(stall.begin_ns, begin_ns), min(stall.end_ns, end_ns)))
+        return stalls
 
 
 class GarbageCollectorMonitor:
-    """`pauses` has the duration of each collection."""
+    """A monitor that records the duration of each garbage collection in `pauses`."""
 
     def __init__(self) -> None:
         self.pauses = Histogram()

@@ -26,8 +26,11 @@ def may_contain_secret(text: bytes) -> bool:
     """Return False if a JSON text certainly contains no name of a secret, escaped or not."""
     # Chained `in` is several times faster here than a loop or an expression, and twice as fast on text as on bytes.
     low = text.lower().decode("latin-1")
-    found = "pass" in low or "token" in low or "secret" in low or "key" in low or "pwd" in low or "auth" in low
-    return found or "credential" in low or "bearer" in low or "cookie" in low or ("\\" in low and "\\u" in low)
+    if "pass" in low or "token" in low or "secret" in low or "key" in low or "pwd" in low or "auth" in low:
+        return True
+    if "credential" in low or "bearer" in low or "cookie" in low:
+        return True
+    return "\\" in low and "\\u" in low  # an escape can hide a name
 
 
 def is_secret_name(name: str) -> bool:
@@ -36,7 +39,7 @@ def is_secret_name(name: str) -> bool:
 
 
 def names_secret(name: str) -> bool:
-    """Like `is_secret_name`, but not for names whose values programs read, such as `key` and `cacheKey`."""
+    """Return `is_secret_name`, but False for names whose values programs read, such as `key` and `cacheKey`."""
     return is_secret_name(name) and not re.fullmatch(rf"key|{PUBLIC_KEY}", name, re.IGNORECASE)
 
 
@@ -49,14 +52,15 @@ def mask_url(url: str) -> str:
     """Return a URL with `***` instead of its password and of secrets in its query."""
     scheme, separator, rest = url.partition("://")
     before, mark, query = rest.partition("?")
-    if "@" in query and not {"@", "/"} & set(before):  # the `?` is part of the password
+    if "@" in query and "@" not in before and "/" not in before:  # the `?` is part of the password
         before = rest
         mark = ""
         query = ""
     login, at, address = before.rpartition("@")
     user, colon, _ = login.partition(":")
     shown = f"{user}{colon}{MASK if colon else ''}{at}{address}"
-    return f"{scheme}{separator}{shown}{mark}{'&'.join(map(_mask_parameter, query.split('&')))}"
+    masked_query = "&".join(map(_mask_parameter, query.split("&")))
+    return f"{scheme}{separator}{shown}{mark}{masked_query}"
 
 
 def _mask_parameter(parameter: str) -> str:

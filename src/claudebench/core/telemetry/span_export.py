@@ -45,11 +45,14 @@ class SpanExport:
     """A queue of traces, and the thread that sends them. All counts are numbers of spans."""
 
     def __init__(self, sender: SpanSender) -> None:
-        self.sent = self.failed = self.dropped = 0
+        self.sent = 0
+        self.failed = 0
+        self.dropped = 0
         self._sender = sender
         self._queue: deque[TracePart] = deque()
         # Each count is written by one thread only: `_added` by the event loop, `_taken` by the sending thread.
-        self._added = self._taken = 0
+        self._added = 0
+        self._taken = 0
         self._wake = Event()
         self._stopping = Event()
         self._problem = ""

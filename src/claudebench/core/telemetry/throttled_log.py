@@ -35,6 +35,8 @@ class ThrottledLog:
         if now < self._next:
             self._left_out += 1
             return
-        self._write(event, **fields, **({"left_out": self._left_out} if self._left_out else {}))
+        if self._left_out:
+            fields["left_out"] = self._left_out
+        self._write(event, **fields)
         self._next = now + EVERY_S
         self._left_out = 0

@@ -59,7 +59,12 @@ class TraceParent(NamedTuple):
 def parse_traceparent(text: str) -> TraceParent | None:
     """Parse the header `traceparent` of W3C Trace Context; return None if it is invalid."""
     match = TRACEPARENT.match(text)
-    return TraceParent(match[1], int(match[2], 16), bool(int(match[3], 16) & 1)) if match else None
+    if not match:
+        return None
+    trace_id = match[1]
+    span_id = int(match[2], 16)
+    flags = int(match[3], 16)
+    return TraceParent(trace_id, span_id, is_sampled=bool(flags & 1))
 
 
 def clock_offset_ns() -> int:
@@ -118,7 +123,8 @@ class TracePart(msgspec.Struct, eq=False):
 
     def begin_span(self, kind: SpanKind, name: str, parent: int, id_: int = 0) -> Span:
         if not id_:
-            id_ = self.last_id = self.last_id + 1
+            self.last_id += 1
+            id_ = self.last_id
         span = Span(self, kind, name, parent, id_, perf_counter_ns())
         self.open_spans += 1
         if len(self.spans) < SPANS_PER_TRACE_MAX:
@@ -136,7 +142,8 @@ class TracePart(msgspec.Struct, eq=False):
 
     def follow(self, parent: TraceParent) -> None:
         """Make this a part of another trace. Nothing may have been sent under its old id."""
-        self.trace_id, self.spans[0].parent = parent.trace_id, parent.span_id
+        self.trace_id = parent.trace_id
+        self.spans[0].parent = parent.span_id
         self.is_sampled = self.tracer.is_sampled(parent.trace_id, parent)
 
 
@@ -217,10 +224,12 @@ def _error_code(error: BaseException) -> int:
 
 
 class NoSpan:
-    """Used in place of a span outside a trace."""
+    """A span that does nothing, for code that runs outside a trace."""
 
     __slots__ = ()
-    span_id = trace_id = traceparent = ""
+    span_id = ""
+    trace_id = ""
+    traceparent = ""
 
     def add(self, **details: Any) -> None: ...
 
@@ -261,7 +270,8 @@ def record_error(code: int) -> None:
 
 def record_failure(code: int) -> None:
     """Keep the trace of the current span if the server failed in a command that has no span of its own."""
-    if (span := current_span()) and not span.trace.is_detailed and is_failure(code):
+    span = current_span()
+    if span and not span.trace.is_detailed and is_failure(code):
         span.fail(code)
 
 
@@ -275,8 +285,10 @@ def begin_command(name: str, workspace: str, traceparent: str, *, is_only: bool)
     if span is None:
         return NO_SPAN
     trace = span.trace
-    is_first = not span.trace.workspace
-    if traceparent and trace.trace_id not in traceparent and (parent := parse_traceparent(traceparent)):
+    is_first = not trace.workspace  # the request's first command sets the workspace
+    names_other_trace = traceparent and trace.trace_id not in traceparent
+    parent = parse_traceparent(traceparent) if names_other_trace else None
+    if parent:
         if not (is_only and is_first):
             return trace.tracer.begin("command", name, traceparent, workspace)
         trace.follow(parent)
@@ -373,6 +385,7 @@ class Tracer:
 
         A busy server would need a tenth of its time to record them all, and could keep them only for some seconds.
         """
+        # The bucket is stored as the time at which it is full again. While traces are exported, there is no limit.
         next_ns = self._next_detailed_ns.get(command, 0)
         if next_ns > perf_counter_ns() + DETAILED_EVERY_NS * DETAILED_AT_ONCE and not self.on_end:
             return False
@@ -391,7 +404,10 @@ class Tracer:
         return parent is None or parent.is_sampled
 
     def end(self, trace: TracePart) -> None:
-        """Keep a complete part, for a time that depends on its class."""
+        """Put a complete part into the buffer for refused, slow or quick traces, and pass it to `on_end`.
+
+        A part without details is discarded, unless it was slow or has failed.
+        """
         del self._running[trace]
         is_slow = trace.is_slow
         if not (trace.is_detailed or is_slow or trace.has_failed):
