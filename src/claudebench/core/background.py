@@ -29,10 +29,12 @@ PAUSE_MAX_S = 30.0  # a round can last for hours if the store or this process is
 
 
 class RestartLoop(Exception):
-    """A loop ends for a reason that is no fault of its code, so the log gets the message without a traceback."""
+    """An error that restarts a loop for a reason other than a bug. Its message is logged without a traceback."""
 
 
 class Background:
+    """A set of background loops, each of which is restarted with backoff if it fails."""
+
     def __init__(self, draw: Callable[[], float] = random.random) -> None:
         """Create an empty set of loops; `draw` returns the jitter of restart delays, from 0 to 1."""
         self._draw = draw

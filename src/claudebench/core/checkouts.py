@@ -57,7 +57,10 @@ class FileLocation(NamedTuple):
     @property
     def workplace(self) -> tuple[str, str]:
         """The repository and the checkout in which an agent works here. Outside a repository, it is this directory."""
-        return (self.absolute, self.absolute) if self.checkout.endswith(":") else (self.repository, self.checkout)
+        is_outside_repository = self.checkout.endswith(":")
+        if is_outside_repository:
+            return self.absolute, self.absolute
+        return self.repository, self.checkout
 
     @property
     def parent(self) -> FileLocation:
@@ -69,7 +72,7 @@ class CheckoutFinder:
     """Finds the locations of directories and of the files in them, and caches those of the directories."""
 
     def __init__(self, host: str) -> None:
-        """`host` identifies this machine."""
+        """Create a finder with an empty cache. `host` identifies this machine."""
         self.host = host
         self._cached: dict[str, tuple[float, FileLocation]] = {}
         self._locate_in_thread = ThreadedFunction(self._locate_all, "checkouts").call
@@ -115,7 +118,8 @@ class CheckoutFinder:
                 self._cached.pop(path, None)  # the oldest entry is the first
                 self._cached[path] = now_s, located[path]
             while len(self._cached) > CACHED_MAX:
-                del self._cached[oldest := next(iter(self._cached))]
+                oldest = next(iter(self._cached))
+                del self._cached[oldest]
                 self._caseless.discard(oldest)
         return [located[path] for path in directories]
 
@@ -137,22 +141,30 @@ class CheckoutFinder:
         return FileLocation(repository.id, _readable(inner), _readable(checkout), _readable(name))
 
     def _spell_files(self, parts: list[tuple[str, str]], directories: list[FileLocation]) -> list[tuple[str, str]]:
-        return [
-            (
-                path,
-                self._spell(located.absolute.removeprefix(f"{self.host}:"), file) if path in self._caseless else file,
-            )
-            for (path, file), located in zip(parts, directories, strict=True)
-        ]
+        """Return the (directory, file) pairs, with the canonical spelling of each file whose disk ignores case."""
+        spelled = []
+        for (path, file), location in zip(parts, directories, strict=True):
+            if path in self._caseless:
+                real_directory = location.absolute.removeprefix(f"{self.host}:")
+                spelled.append((path, self._spell(real_directory, file)))
+            else:
+                spelled.append((path, file))
+        return spelled
 
     def _spell(self, directory: str, inner: str) -> str:
-        """Return a path below a directory as it was first seen: a file is leased before it is on the disk."""
+        """Return the relative path `inner` in the upper and lower case in which it was first seen.
+
+        The disk alone cannot decide this, because a file can be leased before it exists.
+        """
         if len(self._spellings) > SPELLINGS_MAX:
             self._spellings.clear()
         path = directory
         for name in inner.split("/"):
             key = fold(f"{path}/{name}")
-            path += "/" + (self._spellings.get(key) or self._spellings.setdefault(key, stored_name(path, name)))
+            spelling = self._spellings.get(key)
+            if not spelling:
+                spelling = self._spellings.setdefault(key, stored_name(path, name))
+            path += "/" + spelling
         return path[len(directory) + 1 :]
 
 

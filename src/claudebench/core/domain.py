@@ -1,4 +1,4 @@
-"""The declaration of a domain: its commands, scripts, events and background loops. `CORE` is that of the core."""
+"""The declaration of a domain: its commands, scripts, events and background loops. `CORE` declares the core's."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Services:
     by_type: dict[type, Any] = field(default_factory=dict)
 
     def add(self, *services: object) -> None:
-        self.by_type.update({type(each): each for each in services})
+        self.by_type.update({type(service): service for service in services})
 
     def __getitem__(self, type_: type[T]) -> T:
         service: T = self.by_type[type_]
@@ -116,7 +116,7 @@ class Domain:
 
     @cached_property
     def commands(self) -> list[CommandSpec]:
-        return [replace(each, default_pattern=self.pattern) for each in self._collect("COMMANDS")]
+        return [replace(command, default_pattern=self.pattern) for command in self._collect("COMMANDS")]
 
     @property
     def scripts(self) -> list[LuaScript]:
@@ -131,10 +131,12 @@ class Domain:
         return {name: docs for module in self.modules for name, docs in getattr(module, "EXAMPLES", {}).items()}
 
     def _collect(self, name: str) -> list[Any]:
-        return [each for module in self.modules for each in getattr(module, name, ())]
+        """Concatenate the sequences called `name`, such as `COMMANDS`, of all the domain's modules."""
+        return [declaration for module in self.modules for declaration in getattr(module, name, ())]
 
 
 def _add_consensus(server: Services) -> LeaderElection:
+    """Add the consensus services, backed by the store or by etcd, and return the matching leader election."""
     election = StoreElection(server.connection, server.given_ms)
     if not server.settings.uses_etcd:
         server.add(ConsensusEngine(server.connection, server.process))
@@ -164,11 +166,15 @@ def _services(server: Services) -> Iterable[object]:
         components=components,
         resume_switchover=switchover.resume,
     )
+    tailer = Tailer(log, server.blocking)
+    election = _add_consensus(server)
+    running = Servers(connection, pubsub, server.process)
+    halted = Halts(connection, running, log, given_ms, timeouts)
     return (
         workspace_names,
         Lookup(connection, given_ms),
         log,
-        tailer := Tailer(log, server.blocking),
+        tailer,
         EventWaits(tailer),
         Spool(log, tracer=server[Tracer]),
         pubsub,
@@ -177,9 +183,9 @@ def _services(server: Services) -> Iterable[object]:
         DeliveryPause(connection, given_ms),
         components,
         leases,
-        Leadership(_add_consensus(server), server.process),
-        running := Servers(connection, pubsub, server.process),
-        halted := Halts(connection, running, log, given_ms, timeouts),
+        Leadership(election, server.process),
+        running,
+        halted,
         Members(connection, running, halted),
         switchover,
         CircuitStore(connection, given_ms),

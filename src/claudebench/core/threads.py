@@ -17,10 +17,12 @@ QUEUED_MAX = 256  # calls per function
 
 
 class ThreadsBusy(Exception):
-    """All threads of a function hang, or too many calls wait for one."""
+    """The error for a call that gets no thread: all of the function's threads hang, or too many calls are queued."""
 
 
 class _ThreadCall:
+    """One call of a `ThreadedFunction`, shared between the event loop and the thread that runs it."""
+
     def __init__(self, arguments: tuple[Any, ...]) -> None:
         self.arguments = arguments
         self.context = copy_context()  # with the current span
@@ -62,8 +64,9 @@ class ThreadedFunction:
         try:
             result, error = await call.result
         except asyncio.CancelledError:
-            call.is_abandoned = call.is_started
-            self._hung += call.is_abandoned
+            if call.is_started:
+                call.is_abandoned = True
+                self._hung += 1
             raise
         if error is not None:
             raise error
@@ -85,6 +88,7 @@ class ThreadedFunction:
 
     def _finish(self, call: _ThreadCall, result: Any, error: BaseException | None) -> None:
         self._pending -= 1
-        self._hung -= call.is_abandoned
+        if call.is_abandoned:
+            self._hung -= 1
         if not call.result.done():
             call.result.set_result((result, error))
