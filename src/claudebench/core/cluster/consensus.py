@@ -23,7 +23,11 @@ SCRIPTS = (CHOOSE, BEGIN, APPEND)
 
 @dataclass(slots=True)
 class ConsensusEngine:
-    """`reserve` reserves etcd for the store with an id, and returns its name. `problem` is for the health check."""
+    """The consensus engine of this server, which must be the same as the one saved in the store.
+
+    `reserve` is None if the engine is the store itself. Otherwise it takes the store's id, reserves etcd for that
+    store, and returns a name for the etcd. `problem` returns the engine's current error for the health check, or ''.
+    """
 
     connection: Connection
     server: str
@@ -39,19 +43,23 @@ class ConsensusEngine:
             ClaudeBenchError: the store has another engine, or etcd does not reply or belongs to another store.
         """
         if self.reserve:
-            _, store_id = await self._choose("", 0, secrets.token_hex(8))
+            _, store_id = await self._choose("", secrets.token_hex(8), may_switch=False)
             self._name = await self.reserve(store_id)
             self._store_id = store_id
         await self.check(may_switch=may_switch)
 
     async def check(self, *, may_switch: bool = False) -> None:
-        """Raise `SettingsError` if the store has another engine. A store that has lost it gets that of this server."""
-        saved, _ = await self._choose(self._name, int(may_switch), self._store_id)
+        """Raise `SettingsError` if the store has another engine. If it has none, save this server's engine."""
+        saved, _ = await self._choose(self._name, self._store_id, may_switch=may_switch)
         if saved != self._name:
             raise SettingsError(
                 f"the servers of this store use --consensus {saved}, but this one uses {self._name}; give all the same "
                 "value. To change it, stop all servers, wait 5 s, and start them with the new one, which can be `store`"
             )
 
-    async def _choose(self, *arguments: str | int) -> list[str]:
-        return [each.decode() for each in await self.connection.run(CHOOSE, NO_WORKSPACE, "", self.server, *arguments)]
+    async def _choose(self, engine: str, offered_id: str, *, may_switch: bool) -> tuple[str, str]:
+        """Offer an engine and an id to the store, and return the ones that it has afterwards. '' offers nothing."""
+        saved_engine, store_id = await self.connection.run(
+            CHOOSE, NO_WORKSPACE, "", self.server, engine, int(may_switch), offered_id
+        )
+        return saved_engine.decode(), store_id.decode()

@@ -1,6 +1,6 @@
-"""Halts of agents: until a person ends a halt, every tool call is denied and no agent gets a task.
+"""Halts of agents: until a user ends a halt, every tool call is denied and no agent gets a task.
 
-A halt applies to one workspace or to all: that of an operator to every agent there, that of a member to their own.
+A halt applies to one workspace or to all. An operator's halt stops every agent there, a member's only their own.
 Each server has the halts and the budgets in memory, so a tool call needs no request to the store while there are none.
 All running servers confirm a change; one that missed it reads the halts a second later.
 
@@ -44,7 +44,7 @@ ALL = "*"
 """Stands for all workspaces in the store."""
 TOPIC = "halts"
 READ_EVERY_S = 1.0
-SESSIONS_MAX = 10_000
+SESSIONS_MAX = 10_000  # sessions or tasks whose denied calls a server remembers
 T = TypeVar("T")
 _log_unknown = ThrottledLog.to_log("warning")
 
@@ -69,19 +69,17 @@ async def append_to_logs(log: EventLog, stored: bytes, given_ms: str) -> None:
     event = msgspec.json.decode(stored, type=HaltEvent)
     attempt = (event.id, 1)
     origins = [Origin(workspace, event.actor, event.meta.encode(), given_ms) for workspace in event.workspaces]
-    await asyncio.gather(
-        *(
-            log.append_once(each, event.type, event.subject, event.payload.encode(), attempt, attempt)
-            for each in origins
-        )
-    )
+    payload = event.payload.encode()
+    appends = [log.append_once(origin, event.type, event.subject, payload, attempt, attempt) for origin in origins]
+    await asyncio.gather(*appends)
 
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """`workspace` is '' if all workspaces are halted, `member` if the agents of all persons are.
+    """An active halt of agents.
 
-    `by` is the person who began it, or '' on a server without members.
+    `workspace` is '' if all workspaces are halted, and `member` is '' if the agents of all users are. `by` is the user
+    who began the halt, or '' on a server without members.
     """
 
     workspace: str
@@ -140,12 +138,12 @@ class Halts:
     _denials: Counter[str] = field(default_factory=Counter)
     _stopped: set[tuple[str, str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
     _file: Path | None = None
-    _stored: dict[str, str] = field(default_factory=dict)
-    _saved: dict[str, str] | None = None
+    _stored: dict[str, str] = field(default_factory=dict)  # the halts in the store's format
+    _saved: dict[str, str] | None = None  # the value of `_stored` when `_file` was last written
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def find(self, workspace: str, member: str) -> Halt | None:
-        """Return the halt that applies to the agents of a person in a workspace. That of an operator comes first."""
+        """Return the halt that applies to a member's agents in a workspace. An operator's halt comes first."""
         if not self._by_scope:
             return None
         get = self._by_scope.get
@@ -161,7 +159,7 @@ class Halts:
 
     @property
     def all(self) -> list[Halt]:
-        """All halts, that of all workspaces first."""
+        """All halts, sorted by member and workspace. A halt of all agents comes first."""
         return [self._by_scope[scope] for scope in sorted(self._by_scope)]
 
     async def halt(self, workspace: str, member: str, by: str, reason: str, event: HaltEvent) -> list[str]:
@@ -171,10 +169,11 @@ class Halts:
             LimitReached: 1,000 workspaces are halted, or 20 by this member.
             ClaudeBenchError: the store did not reply.
         """
-        return await self._change("halt", _name_scope(member, workspace or ALL), event, f"{by and ':'}{by} {reason}")
+        stored_reason = f":{by} {reason}" if by else f" {reason}"  # the script puts the start time in front
+        return await self._change("halt", _name_scope(member, workspace or ALL), event, stored_reason)
 
     async def resume(self, workspace: str, member: str, event: HaltEvent) -> list[str]:
-        """End the halt of a workspace, or with '' all of one `member`. Return the servers that did not confirm it."""
+        """End a member's halt of a workspace, or with '' all their halts. Return the servers that did not confirm."""
         return await self._change("resume", _name_scope(member, workspace or ALL), event)
 
     async def interrupt(self, workspace: str, member: str, waiting: Awaitable[T]) -> T | None:
@@ -194,11 +193,11 @@ class Halts:
         return self._denials[instance]
 
     async def note_call(self, workspace: str, member: str, task: int, *, is_denied: bool) -> None:
-        """Store whether a halt stops the agent that `claudebench worker` runs for a task, or let its last call run."""
+        """Store whether a halt denied the latest tool call of a task's agent. `was_denied` reads the result."""
         run = (workspace, member, task)
         step = "denied" if is_denied else "allowed"
         if not is_denied and run not in self._stopped:
-            return
+            return  # there is no earlier denial to clear
         await self.connection.run(HALTED_TASK, workspace, self.given_ms(), step, task, member)
         if not is_denied:
             self._stopped.discard(run)
@@ -216,7 +215,8 @@ class Halts:
         A copy in `file` lets the programs of agents enforce a halt while no server runs, and this server restore one
         that the store has lost meanwhile.
         """
-        self._file, self._stored = file, _read_copy(file) if file else {}
+        self._stored = _read_copy(file) if file else {}
+        self._file = file
         self.servers.handle(TOPIC, self._confirm)
         await self.servers.refresh()  # first, so that a halt that begins now is either read here or sent to this server
         await self.refresh()
@@ -238,6 +238,7 @@ class Halts:
     async def _change(
         self, step: Literal["halt", "resume"], scope: str, event: HaltEvent, reason: str = ""
     ) -> list[str]:
+        """Store a change and append its event. Return the servers that did not confirm the change."""
         try:
             await self._run(step, scope, reason, event.encode())
         except Unavailable:
@@ -263,6 +264,7 @@ class Halts:
                     await self._run("written", event=event)
 
     async def _run(self, step: str, scope: str = "", reason: str = "", event: bytes = b"") -> None:
+        """Run a step of the script `halts`, and update this server's copy from the reply."""
         async with self._reading:  # an earlier reply must not be applied after a later one
             arguments = self.given_ms(), step, scope, reason, event, msgspec.msgpack.encode(self._stored)
             now_ms, self._unwritten, budgets, *fields = await self.connection.run(
@@ -272,24 +274,25 @@ class Halts:
             self._apply(now_ms, _decode_hash(fields))
 
     def _apply(self, now_ms: int, stored: dict[str, str]) -> None:
-        former = self._by_scope
+        """Replace the halts in memory and in the file. If a halt began or ended, wake the calls of `interrupt`."""
+        previous = self._by_scope
         self._by_scope = {}
         self._stored = stored
-        for name, halt in stored.items():
-            begin, _, reason = halt.partition(" ")
-            since_ms, _, by = begin.partition(":")
-            member, _, workspace = name.removesuffix(ALL).rpartition("/")
+        for scope, value in stored.items():
+            # The scope is `[MEMBER/]WORKSPACE`, and the value is `SINCE_MS[:USER] REASON`.
+            member, _, workspace = scope.removesuffix(ALL).rpartition("/")
+            time_and_user, _, reason = value.partition(" ")
+            since_ms, _, by = time_and_user.partition(":")
             began_s = monotonic() - (now_ms - int(since_ms)) / 1000
             self._by_scope[member, workspace] = Halt(workspace, reason, began_s, member, by)
         if self._file and stored != self._saved:
             with suppress(OSError), self._file.open("wb", 0) as file:  # a full disk must not prevent a halt
-                file.write(
-                    msgspec.json.encode({_name_scope(each.member, each.workspace): each.reason for each in self.all})
-                )
+                reasons = {_name_scope(halt.member, halt.workspace): halt.reason for halt in self.all}
+                file.write(msgspec.json.encode(reasons))
                 if stored:  # rare enough to block the event loop
                     flush_to_disk(file.fileno())
                 self._saved = stored
-        if self._by_scope.keys() != former.keys():
+        if self._by_scope.keys() != previous.keys():
             self._denials.clear()
             self._next_change.set_result(None)
             self._next_change = asyncio.get_running_loop().create_future()
@@ -304,10 +307,15 @@ def _name_scope(member: str, workspace: str) -> str:
 
 
 def _read_copy(file: Path) -> dict[str, str]:
-    with suppress(OSError, msgspec.DecodeError):
+    """Read the halts from a server's file, and return them in the store's format. An unreadable file has none."""
+    try:
         reasons = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
         since_ms = file.stat().st_mtime_ns // 10**6
-        return {
-            name if name.rpartition("/")[2] else name + ALL: f"{since_ms} {reason}" for name, reason in reasons.items()
-        }
-    return {}
+    except (OSError, msgspec.DecodeError):
+        return {}
+    halts = {}
+    for name, reason in reasons.items():
+        _, _, workspace = name.rpartition("/")
+        scope = name if workspace else name + ALL
+        halts[scope] = f"{since_ms} {reason}"
+    return halts

@@ -51,7 +51,7 @@ EVENTS = (EventType("leader.elected", "another server became the leader of the w
 
 
 class CurrentLeader(NamedTuple):
-    """`server` is '' if no server holds a valid lease; `term` is the last one then."""
+    """The leader of a workspace. If no server holds a valid lease, `server` is '' and `term` is the last term."""
 
     server: str
     term: int
@@ -71,13 +71,17 @@ class LeaderElection(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class StoreElection:
-    """Leases in Redis or Valkey."""
+    """A leader election that uses leases in Redis or Valkey."""
 
     connection: Connection
     given_ms: Callable[[], str] = str
 
     async def take(self, workspace: str, server: str, *elected: int) -> CurrentLeader:
-        """`elected` installs a term of etcd with the end of its lease. If the store has a later term, nobody leads."""
+        """Make a server the leader, or renew its lease, unless another one leads. Return the leader after that.
+
+        If etcd has elected the server, `elected` is its term and the end of its lease. The store then installs them,
+        unless it has a later term. In that case the result has no leader.
+        """
         origin = Origin(workspace, given_ms=self.given_ms())
         leader, term, left_ms = await self.connection.run(
             TAKE, workspace, *origin.script_arguments, server, LEASE_MS, *elected, confirm=True
@@ -94,7 +98,7 @@ class StoreElection:
 
 @dataclass(slots=True)
 class Leadership:
-    """The part of this server in the elections of all workspaces. `server` is its name, `clock` returns seconds."""
+    """This server as a candidate in the elections of all workspaces. `server` is its name, `clock` returns seconds."""
 
     election: LeaderElection
     server: str
@@ -116,6 +120,7 @@ class Leadership:
         return self.leases.get(workspace)
 
     async def _elect(self, workspace: str) -> None:
+        """Try to take or renew the lease, and set the time of the next attempt."""
         began_s = self.clock()
         current = await self.election.take(workspace, self.server)
         if current.server == self.server:

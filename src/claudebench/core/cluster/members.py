@@ -37,9 +37,10 @@ MemberRole = Literal["viewer", "member", "operator"]
 
 
 class StoredMember(msgspec.Struct, rename="camel", frozen=True):
-    """`workspaces` is empty for all. The hashes are those of the person's token, and of that of the agents.
+    """A member's entry in the store.
 
-    `url` is where the member reaches the server.
+    `workspaces` is empty if the member may use all workspaces. `token_hash` is the hash of the member's own token, and
+    `agent_hash` is the hash of their agents' token. `url` is where the member reaches the server.
     """
 
     name: str
@@ -57,7 +58,8 @@ _decode = msgspec.json.Decoder(StoredMember).decode
 class Members:
     """The members that this server has read last. `own_machine` is '' while there are none.
 
-    `hosts` has the names in their URLs. Those of former members stay, so that these learn of their removal.
+    `hosts` has the host names of their URLs. The hosts of removed members stay, so that their requests still reach the
+    token check, which reports the removal.
     """
 
     connection: Connection
@@ -72,18 +74,19 @@ class Members:
     @property
     def public_url(self) -> str:
         """The URL at which members reach the server, or ''."""
-        return max((each.url for each in self.by_name.values()), default="")  # prefers https
+        return max((member.url for member in self.by_name.values()), default="")  # prefers https
 
     def identify(self, token: MemberToken, address: str) -> Identity | None:
         """Return the identity that a token gives, or None if it is not valid."""
         member = self.by_name.get(token.member)
-        if not member or not hmac.compare_digest(
-            token.hash, member.agent_hash if token.is_agent else member.token_hash
-        ):
+        if not member:
+            return None
+        expected_hash = member.agent_hash if token.is_agent else member.token_hash
+        if not hmac.compare_digest(token.hash, expected_hash):
             return None
         role = "agent" if token.is_agent and member.role != "viewer" else member.role
         # Agents also work in repositories that are not shared, and must be guarded there too.
-        workspaces = member.workspaces and (f"member-{member.name}", *member.workspaces, CHECK_WORKSPACE)
+        workspaces = (f"member-{member.name}", *member.workspaces, CHECK_WORKSPACE) if member.workspaces else ()
         return Identity(role, member.name, token.machine or "unnamed", address, workspaces)
 
     async def find(self, name: str) -> StoredMember:
@@ -105,8 +108,8 @@ class Members:
         Raises:
             ClaudeBenchError: the change was refused, or the store did not reply.
         """
-        former = self._stored.get(member.name, b"")
-        await self._run(step, member.name, msgspec.json.encode(member), former, event.encode())
+        last_read = self._stored.get(member.name, b"")
+        await self._run(step, member.name, msgspec.json.encode(member), last_read, event.encode())
         unconfirmed = await self.servers.confirm(TOPIC)
         with suppress(ClaudeBenchError):  # any server writes the event later
             await self.halts.poll()
@@ -129,9 +132,10 @@ class Members:
         return b""
 
     async def _run(self, step: str, *arguments: str | bytes) -> None:
+        """Run a step of the script `members`, and update this server's copy from the reply."""
         async with self._reading:  # an earlier reply must not be applied after a later one
             stored = await self.connection.run(MEMBERS, NO_WORKSPACE, step, *arguments, confirm=step != "read")
-            self.by_name = {each.name: each for each in map(_decode, stored)}
+            self.by_name = {member.name: member for member in map(_decode, stored)}
             self._stored = dict(zip(self.by_name, stored, strict=True))
             self.own_machine = name_machine(platform.node()) if stored else ""
-            self.hosts.update(urlsplit(each.url).hostname or "" for each in self.by_name.values())
+            self.hosts.update(urlsplit(member.url).hostname or "" for member in self.by_name.values())

@@ -28,7 +28,10 @@ class PingConnection:
     @property
     def local_address(self) -> object:
         """The address and port of this end, or None if it is closed."""
-        return self._streams and self._streams[1].get_extra_info("sockname")
+        if not self._streams:
+            return None
+        _, writer = self._streams
+        return writer.get_extra_info("sockname")
 
     async def ping(self) -> str:
         """Return the name of the server, or '' if there is no valid response or the URL is invalid."""
@@ -48,7 +51,8 @@ class PingConnection:
 
     def close(self) -> None:
         if self._streams:
-            self._streams[1].transport.abort()
+            _, writer = self._streams
+            writer.transport.abort()
         self._streams = None
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -62,7 +66,11 @@ class PingConnection:
     async def _request_name(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
         writer.write(self._request)
         head = await reader.readuntil(b"\r\n\r\n")
-        headers = dict(line.lower().partition(b":")[::2] for line in head.split(b"\r\n")[1:])
+        _status_line, *header_lines = head.lower().split(b"\r\n")
+        headers = {}
+        for line in header_lines:
+            name, _, value = line.partition(b":")
+            headers[name] = value
         return headers.get(SERVER_HEADER, b"").strip().decode("latin-1")
 
 

@@ -54,7 +54,10 @@ class ServerInfo(msgspec.Struct, frozen=True):
 
 
 class ServerRequest(msgspec.Struct, array_like=True):
-    """`number` is 0 if no reply is expected."""
+    """A Pub/Sub request to the servers. `number` is 0 if no reply is expected.
+
+    A request to a single server has that server's name in front of its `topic`.
+    """
 
     number: int
     sender: str
@@ -77,6 +80,8 @@ class Replies(NamedTuple):
 
 @dataclass(slots=True)
 class PendingRequest:
+    """A request that waits for the replies of the `expected` processes."""
+
     expected: set[str]
     received: dict[str, bytes] = field(default_factory=dict)
     is_complete: asyncio.Event = field(default_factory=asyncio.Event)
@@ -89,7 +94,10 @@ _decode_reply = msgspec.msgpack.Decoder(ServerReply).decode
 
 @dataclass(slots=True)
 class Servers:
-    """`name` is the name of this process. `known` are all running servers, this one included."""
+    """This process's list of the running servers, and its channel for requests to them.
+
+    `name` is the name of this process. `known` has all running servers, including this one.
+    """
 
     connection: Connection
     pubsub: PubSub
@@ -107,7 +115,7 @@ class Servers:
     @property
     def processes(self) -> list[str]:
         """The names of all processes of all running servers."""
-        return [name for each in self.known.values() for name in (each.name, *each.children)]
+        return [name for server in self.known.values() for name in (server.name, *server.children)]
 
     def handle(self, topic: str, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
         """Let `handler` answer the requests of a topic, those of this server included."""
@@ -120,7 +128,7 @@ class Servers:
             ClaudeBenchError: the store did not reply.
         """
         await self.refresh()
-        expected = {name for name in self.processes if server in {"", server_of(name)}}
+        expected = {name for name in self.processes if not server or server_of(name) == server}
         number = next(self._numbers)
         pending = PendingRequest(expected)
         self._pending[number] = pending
@@ -141,7 +149,8 @@ class Servers:
         except ClaudeBenchError:  # the other servers poll for the change
             missing = list(self.known)
         names = sorted({server_of(name) for name in missing if name != self.name})
-        return [self.known[name].url or name if name in self.known else name for name in names]
+        urls = {name: server.url for name, server in self.known.items()}
+        return [urls.get(name) or name for name in names]
 
     async def notify(self, topic: str, data: bytes) -> None:
         """Send a request to all running servers, this one included, without waiting for replies.
@@ -155,25 +164,32 @@ class Servers:
 
     async def refresh(self) -> None:
         """Renew the entry of this server, and read those of the others."""
-        own = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children)))
+        this_server = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children)))
         began_s = monotonic()
-        document = msgspec.json.encode(own) if self.name == server_of(self.name) else b""
-        documents = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
-        infos = [msgspec.json.decode(each, type=ServerInfo) for each in documents]
-        was_absent = monotonic() - self.read_at_s > LEASE_MS / 1000 or (self.known and self.name not in self.processes)
-        if max(len(self.known), len(infos)) > 1 and was_absent:
+        is_main_process = self.name == server_of(self.name)
+        document = msgspec.json.encode(this_server) if is_main_process else b""
+        entries = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
+        infos = [msgspec.json.decode(entry, type=ServerInfo) for entry in entries]
+        has_expired = monotonic() - self.read_at_s > LEASE_MS / 1000
+        was_unlisted = bool(self.known) and self.name not in self.processes
+        has_peers = max(len(self.known), len(infos)) > 1
+        if has_peers and (has_expired or was_unlisted):
             self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
-        self.known = {each.name: each for each in infos}
+        self.known = {info.name: info for info in infos}
         self.read_at_s = began_s
 
     def set_tokens(self, secret: bytes) -> None:
-        self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()  # its plain hash would work as the key
+        """Set the hash by which servers check that they have the same tokens."""
+        # HMAC hashes a long key first, so a plain hash of the secret could be used in place of the secret.
+        self.tokens = hmac.digest(secret, b"tokens", "sha256").hex()
 
     async def check_tokens(self, secret: bytes) -> None:
         """Announce a hash of the tokens of this server, and raise SettingsError if a running server has another."""
         self.set_tokens(secret)
         await self.refresh()
-        if other := next((each for each in self.known.values() if each.tokens not in {"", self.tokens}), None):
+        mismatched = [server for server in self.known.values() if server.tokens not in {"", self.tokens}]
+        if mismatched:
+            other = mismatched[0]
             await self.connection.run(LEAVE, NO_WORKSPACE, self.name)
             raise SettingsError(
                 f"the server {other.url or other.name} uses this store with other tokens; copy the files token and "
@@ -181,7 +197,7 @@ class Servers:
             )
 
     async def change_login_codes(self, step: Literal["add", "take"], code: str) -> bool:
-        """Add a code of `claudebench open` for all servers, or take it. Return False if it is not there to take."""
+        """Add a login code of `claudebench open` for all servers, or redeem one. Return False if it is unknown."""
         return bool(await self.connection.run(LOGIN_CODES, NO_WORKSPACE, step, sha256(code.encode()).hexdigest()))
 
     async def forget_others(self) -> None:
@@ -206,7 +222,8 @@ class Servers:
 
     def _on_request(self, message: bytes) -> None:
         request = _decode_request(message)
-        if handler := self._handlers.get(request.topic.removeprefix(server_of(self.name))):
+        topic = request.topic.removeprefix(server_of(self.name))  # with another server's prefix, no handler matches
+        if handler := self._handlers.get(topic):
             task = asyncio.create_task(self._answer(request, handler), name=f"answer {request.topic}")
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -219,7 +236,7 @@ class Servers:
                 await self.connection.command("PUBLISH", _channel(request.sender), reply)
         except ClaudeBenchError:
             pass  # the sender notices that the reply is missing
-        except Exception:  # noqa: BLE001 - a fault in one handler must not end the others
+        except Exception:  # noqa: BLE001 - a bug in one handler must not end the others
             _log_failed("a request of another server failed", topic=request.topic, exc_info=True)
 
     def _on_reply(self, message: bytes) -> None:

@@ -14,12 +14,12 @@ if redis.call('HLEN', k_servers) == 1 and redis.call('HGET', k_servers, server) 
 end
 local until_ms = now_ms + lease_ms
 local expired = redis.call('ZRANGEBYSCORE', k_serverage, '-inf', now_ms, 'LIMIT', 0, SERVERS_MAX)
-for _, each in ipairs(expired) do
-  redis.call('ZREM', k_serverage, each)
-  redis.call('HDEL', k_servers, each)
+for _, name in ipairs(expired) do
+  redis.call('ZREM', k_serverage, name)
+  redis.call('HDEL', k_servers, name)
 end
-for _, each in ipairs(redis.call('ZRANGEBYSCORE', k_serverage, string.format('(%d', until_ms), '+inf')) do
-  redis.call('ZADD', k_serverage, until_ms, each)
+for _, name in ipairs(redis.call('ZRANGEBYSCORE', k_serverage, string.format('(%d', until_ms), '+inf')) do
+  redis.call('ZADD', k_serverage, until_ms, name)
 end
 redis.call('ZADD', k_serverage, until_ms, server)
 redis.call('HSET', k_servers, server, document)

@@ -5,7 +5,8 @@
 -- KEYS  meta role
 -- ARGV  given_ms actor meta kind
 -- Returns {time, last revision of this kind in the log, highest term or version that the store knows}.
-local kept = redis.call('HMGET', k_meta, 'etcd:' .. kind, 'lockTerm', 'deletedVersion', 'floor', 'roleFloor')
-local highest = math.max(kept[1] or 0, kept[2] or 0, kept[3] or 0, kept[4] or 0)
-if kind == 'leader' then highest = math.max(kept[5] or 0, redis.call('HGET', k_role('leader'), 'term') or 0) end
-return {now_ms, tonumber(kept[1] or 0), highest}
+local appended, lock_term, deleted_version, floor, role_floor =
+  unpack(redis.call('HMGET', k_meta, 'etcd:' .. kind, 'lockTerm', 'deletedVersion', 'floor', 'roleFloor'))
+local highest = math.max(appended or 0, lock_term or 0, deleted_version or 0, floor or 0)
+if kind == 'leader' then highest = math.max(role_floor or 0, redis.call('HGET', k_role('leader'), 'term') or 0) end
+return {now_ms, tonumber(appended or 0), highest}

@@ -5,7 +5,7 @@
 -- KEYS  task
 -- ARGV  given_ms step n member
 -- Returns {now_ms, ms of the denied call}, 0 if there is none. `step` is 'read', 'denied' or 'allowed'.
--- A hook can name any task, so only the agents of its holder's person count.
+-- A hook can name any task, so a call counts only if `member` is the member whose worker holds the task.
 local t = load_task(n)
 if not t or member_of(t.owner) ~= member then return {now_ms, 0} end
 if step == 'allowed' then redis.call('HDEL', k_task(n), 'halted') end

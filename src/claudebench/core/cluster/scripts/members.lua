@@ -3,9 +3,9 @@
 -- flags  allow-oom
 -- uses  refuse
 -- KEYS  people haltevents
--- ARGV  step name member former event
--- Returns {member, ...} (JSON). `step` is 'read', 'add', 'replace' or 'remove'. 'replace' needs the `former` member.
--- The event of a change is stored as that of a halt, until servers have written it to the logs.
+-- ARGV  step name member last_read event
+-- Returns {member, ...} (JSON). `step` is 'read', 'add', 'replace' or 'remove'. 'replace' fails unless the stored
+-- member equals `last_read`. The event is stored with the events of halts, until servers have written it to the logs.
 local MEMBERS_MAX = 1000
 if step ~= 'read' then
   local stored = redis.call('HGET', k_people, name)
@@ -15,7 +15,7 @@ if step ~= 'read' then
     return refuse(LIMIT, 'there are too many members; remove some first', 'reason', 'members', 'limit', MEMBERS_MAX)
   elseif step ~= 'add' and not stored then
     return refuse(NOT_FOUND, 'there is no member ' .. name)
-  elseif step == 'replace' and stored ~= former then
+  elseif step == 'replace' and stored ~= last_read then
     return refuse(CONFLICT, 'the member was changed at the same time; try again')
   end
   if step == 'remove' then redis.call('HDEL', k_people, name) else redis.call('HSET', k_people, name, member) end
