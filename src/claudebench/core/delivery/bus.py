@@ -44,8 +44,8 @@ if TYPE_CHECKING:
 COMPONENT = "events"
 AnyConsumer = TypeVar("AnyConsumer", bound="Consumer")
 SYNC_EVERY_S = 0.25
-POLL_S = 2.0
-GRACE_S = 3.0
+POLL_S = 2.0  # a consumer reads the log this often even if nothing wakes it
+GRACE_S = 3.0  # how long running handlers may continue after a stop
 RESTART_AFTER_S = 5.0
 _log_failure = ThrottledLog.to_log("error")
 
@@ -146,8 +146,12 @@ class BusScope:
     @property
     def type_filter(self) -> TypeFilter:
         """The event types that wake the consumers."""
-        patterns = frozenset(pattern for each in self.subscriptions() for pattern in each.patterns) | {DEAD_RETRIED}
-        return compile_filter(patterns if len(patterns) <= PATTERNS_MAX else frozenset("*"))
+        patterns = {DEAD_RETRIED}
+        for subscription in self.subscriptions():
+            patterns.update(subscription.patterns)
+        if len(patterns) > PATTERNS_MAX:
+            patterns = {"*"}
+        return compile_filter(frozenset(patterns))
 
 
 @dataclass(slots=True)
@@ -181,7 +185,8 @@ class ConsumerPool(Generic[AnyConsumer]):
             self._sync_task.cancel()
         if self._listener:
             self._listener.leave()
-        self._sync_task = self._listener = None
+        self._sync_task = None
+        self._listener = None
         for consumer in self.consumers.values():
             consumer.grace_s = grace_s
         await self._stop_consumers(list(self._tasks))
@@ -194,9 +199,8 @@ class ConsumerPool(Generic[AnyConsumer]):
     async def _sync_consumers(self) -> None:
         """Start and stop consumers so that they match the subscriptions."""
         wanted = {subscription.group: subscription for subscription in self.scope.subscriptions()}
-        await self._stop_consumers(
-            [group for group, served in self._subscriptions.items() if wanted.get(group) != served]
-        )
+        outdated = [group for group, served in self._subscriptions.items() if wanted.get(group) != served]
+        await self._stop_consumers(outdated)
         new_groups = wanted.keys() - self._tasks.keys()
         for group in new_groups:
             consumer = self.consumers[group] = self.make_consumer(wanted[group])

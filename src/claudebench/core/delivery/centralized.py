@@ -46,6 +46,7 @@ class OrderedConsumer(Consumer):
         return await self._cursors.take(*arguments, fences=fences, whole=True)
 
     def _is_turn(self, partition: HeldPartition) -> bool:
+        """Return whether this process holds all partitions, and no other one has an earlier unhandled event."""
         if len(self.held) < self._config.partitions:
             return False
         event = parse_position(partition.waiting[0].id)
@@ -60,10 +61,14 @@ class OrderedConsumer(Consumer):
         self._pass_turn()
 
     async def _handle(self, event: Event, partition: HeldPartition, lease: PartitionLease) -> None:
+        """Handle an event. After `Stale`, release the partition, unless the event became a dead letter."""
         try:
             await super()._handle(event, partition, lease)
         except Stale as error:
-            if not (isinstance(error, PushTimedOut) and await self._try_dead_letter(event, lease, error)):
+            is_dead_letter = False
+            if isinstance(error, PushTimedOut):
+                is_dead_letter = await self._try_dead_letter(event, lease, error)
+            if not is_dead_letter:
                 with suppress(ClaudeBenchError):
                     await self._release(partition)
                 raise
@@ -84,10 +89,12 @@ class OrderedConsumer(Consumer):
         """Wake the partition with the oldest waiting event."""
         waiting = [partition for partition in self.held.values() if partition.waiting]
         if waiting:
-            min(waiting, key=lambda partition: parse_position(partition.waiting[0].id)).turn.set()
+            oldest = min(waiting, key=lambda partition: parse_position(partition.waiting[0].id))
+            oldest.turn.set()
 
 
 def _is_past(partition: HeldPartition, event: StreamId) -> bool:
+    """Return whether a partition has handled all its events up to the position `event`."""
     oldest = partition.oldest
     return parse_position(oldest) > event if oldest else parse_position(partition.seen) >= event
 
@@ -141,8 +148,9 @@ class CentralizedEventBus:
         return None
 
     def _deliverer_for(self, subscription: Subscription) -> EventDeliverer:
-        known, deliverer = self._deliverers.get(subscription.group, (None, None))
-        if known != subscription or not deliverer:
+        """Return the group's deliverer, and create a new one if its subscription has changed."""
+        cached_subscription, deliverer = self._deliverers.get(subscription.group, (None, None))
+        if cached_subscription != subscription or not deliverer:
             deliverer = self._dependencies.make_deliverer(subscription, self._scope.workspace, self.pattern)
             self._deliverers[subscription.group] = (subscription, deliverer)
         return deliverer

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     Handler = Callable[[Event, PartitionLease], Awaitable[object]]
 
 LEASE_MS = 5_000
-PAGE = 200
-QUEUE_MAX = 1_000
+PAGE = 200  # events in one read of the log
+QUEUE_MAX = 1_000  # reading pauses while a partition has this many waiting events
 POLL_S = 0.1
 COMMIT_EVERY_S = 0.02
 RETRY_FIRST_S = 0.1
@@ -59,24 +59,26 @@ class HeldPartition:
     """
 
     cursor: Cursor
-    until_s: float
+    until_s: float  # the end of the lease, by this process's clock
     seen: str
     committed: str
     handled: str = ""
     waiting: deque[Event] = field(default_factory=deque)
-    busy_with: str = ""
-    is_revoked: bool = False
+    busy_with: str = ""  # the position of the event that is being handled
+    is_revoked: bool = False  # the partition is being released, so no further event starts
     is_live: bool = False
     may_have_retries: bool = False
-    work: asyncio.Event = field(default_factory=asyncio.Event)
-    turn: asyncio.Event = field(default_factory=asyncio.Event)
+    work: asyncio.Event = field(default_factory=asyncio.Event)  # wakes an idle worker
+    turn: asyncio.Event = field(default_factory=asyncio.Event)  # wakes a worker that waits for other partitions
     renewed: asyncio.Event = field(default_factory=asyncio.Event)
     worker: asyncio.Task[None] | None = None
 
     @property
     def oldest(self) -> str:
         """The position of the first unhandled event, or ''."""
-        return self.busy_with or (self.waiting[0].id if self.waiting else "")
+        if self.busy_with:
+            return self.busy_with
+        return self.waiting[0].id if self.waiting else ""
 
     @property
     def is_busy(self) -> bool:
@@ -87,11 +89,12 @@ class HeldPartition:
         return not self.waiting and not self.is_busy
 
     def schedule_retries(self) -> None:
-        """Check the store for dead letters to retry."""
+        """Make the worker check the store for dead letters to retry."""
         self.may_have_retries = True
         self.work.set()
 
     def renew(self, until_s: float) -> None:
+        """Extend the lease, and wake the worker if it waits for that."""
         self.until_s = until_s
         self.renewed.set()
         self.renewed.clear()
@@ -132,6 +135,8 @@ class ConsumerConfig:
 
 
 class Consumer:
+    """One process's member of a consumer group. `held` has its partitions by number."""
+
     def __init__(self, log: EventLog, cursors: Cursors, holder: str, config: ConsumerConfig) -> None:
         self.held: dict[int, HeldPartition] = {}
         self.assigned = asyncio.Event()
@@ -143,9 +148,9 @@ class Consumer:
         self._lease_s = config.lease_ms / 1000
         self._woken = asyncio.Event()
         self._was_woken = False
-        self._moved = asyncio.Event()
+        self._moved = asyncio.Event()  # set when there is a new position to commit
         self._releases: set[asyncio.Task[None]] = set()
-        self._former_workers: dict[int, asyncio.Task[None]] = {}  # by partition
+        self._cancelled_workers: dict[int, asyncio.Task[None]] = {}  # by partition
 
     def wake(self) -> None:
         """Read the log now."""
@@ -178,6 +183,7 @@ class Consumer:
             await asyncio.wait(workers, timeout=self.grace_s)
 
     async def _leave(self) -> None:
+        """Cancel the workers, release their partitions, and leave the group."""
         for partition in list(self.held.values()):
             self._lose(partition)
             await self._release_when_idle(partition)
@@ -185,6 +191,7 @@ class Consumer:
             await self._cursors.leave(self._config.workspace, self._config.name, self._holder)
 
     def _revoke(self, partition: HeldPartition) -> None:
+        """Drop a partition's waiting events, and make its worker end after the current event."""
         partition.is_revoked = True
         partition.waiting.clear()
         partition.work.set()
@@ -193,13 +200,16 @@ class Consumer:
     # -- holding partitions
 
     async def _hold_loop(self) -> None:
+        """Renew the held partitions and take free ones, three times per lease."""
         await self._register()
         while True:
             try:
                 requested_s = monotonic()
                 fences = {number: partition.cursor.fence for number, partition in self.held.items()}
                 assignment = await self._take(fences)
-                if fences or not await self._must_not_begin(assignment):
+                # Only a consumer that holds no partition yet checks for a pause here.
+                is_paused = not fences and await self._must_not_begin(assignment)
+                if not is_paused:
                     self._apply_assignment(assignment, fences, requested_s + self._lease_s)
                 self.assigned.set()
                 await self._commit_idle()
@@ -210,17 +220,26 @@ class Consumer:
             await asyncio.sleep(self._lease_s / 3)
 
     async def _must_not_begin(self, assignment: PartitionAssignment) -> bool:
-        """`delivery.pause` writes the pause and then reads the leases. So it sees our lease, or we see its pause."""
-        return bool(assignment.cursors and self._config.read_pause and await self._config.read_pause())
+        """Return whether deliveries are paused, so that newly assigned partitions must not start.
+
+        `delivery.pause` writes the pause and then reads the leases. So it sees our lease, or we see its pause.
+        """
+        if not assignment.cursors or not self._config.read_pause:
+            return False
+        return bool(await self._config.read_pause())
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
+        """Renew the partitions in `fences`, and take free ones up to this consumer's share."""
         config = self._config
         arguments = (config.workspace, config.name, self._holder, config.lease_ms, config.epoch)
         return await self._cursors.take(*arguments, fences=fences)
 
     async def _register(self) -> None:
+        """Create the consumer group if this consumer is responsible for that. Retry while the store is unavailable."""
         config = self._config
-        while config.registers:
+        if not config.registers:
+            return
+        while True:
             try:
                 await self._cursors.register(config.workspace, config.name, config.partitions, config.start)
             except (Unavailable, TimedOut):
@@ -246,15 +265,15 @@ class Consumer:
             if number not in self.held:
                 self._start_partition(cursor, until_s)
             self.held[number].renew(until_s)
-        kept = [partition for partition in self.held.values() if not partition.is_revoked]
-        for partition in kept[assignment.share :]:
+        active = [partition for partition in self.held.values() if not partition.is_revoked]
+        for partition in active[assignment.share :]:  # more than the fair share
             self._schedule_release(partition)
 
     def _start_partition(self, cursor: Cursor, until_s: float) -> None:
-        partition = HeldPartition(cursor, until_s, cursor.position, cursor.position)
-        former_worker = self._former_workers.pop(cursor.partition, None)
+        partition = HeldPartition(cursor, until_s, seen=cursor.position, committed=cursor.position)
+        previous_worker = self._cancelled_workers.pop(cursor.partition, None)
         partition.worker = asyncio.create_task(
-            self._run_partition(partition, former_worker), name=f"partition {cursor.partition}"
+            self._run_partition(partition, previous_worker), name=f"partition {cursor.partition}"
         )
         self.held[cursor.partition] = partition
         self.wake()
@@ -267,7 +286,7 @@ class Consumer:
             del self.held[partition.cursor.partition]
         if partition.worker and partition.worker is not asyncio.current_task():
             partition.worker.cancel()
-            self._former_workers[partition.cursor.partition] = partition.worker
+            self._cancelled_workers[partition.cursor.partition] = partition.worker
 
     def _schedule_release(self, partition: HeldPartition) -> None:
         async def release() -> None:
@@ -314,7 +333,8 @@ class Consumer:
             return None
         after = min((partition.seen for partition in reading), key=parse_position)
         page = self._config.read_recent(after, PAGE) if self._was_woken else None
-        page = page or await self._log.page(self._config.workspace, after, PAGE)
+        if not page:
+            page = await self._log.page(self._config.workspace, after, PAGE)
         for partition in list(self._partitions_after(after)):
             if parse_position(partition.seen) < parse_position(page.trimmed):
                 await self._record_gap(partition, page.trimmed)
@@ -331,9 +351,9 @@ class Consumer:
         return not partition.is_revoked and not partition.is_live
 
     def _partitions_after(self, after: str) -> Iterator[HeldPartition]:
-        """Yield the partitions that a page after `after` serves.
+        """Yield the partitions that have read the log up to `after`, and so can use a page that starts there.
 
-        One that was taken during the request can have an earlier position.
+        A partition that was taken while the page was being read can have an earlier position.
         """
         return (
             partition
@@ -347,6 +367,7 @@ class Consumer:
         await self._cursors.record_gap(config.workspace, config.name, number, partition.seen, to)
 
     def _enqueue_page(self, page: EventPage, after: str) -> None:
+        """Add each event of a page to the queue of its partition, and advance the partitions' read positions."""
         reading = {partition.cursor.partition: partition for partition in self._partitions_after(after)}
         for event in page.events:
             if event.type == DEAD_RETRIED and event.subject == self._config.name:
@@ -366,9 +387,10 @@ class Consumer:
 
     # -- handling
 
-    async def _run_partition(self, partition: HeldPartition, former_worker: asyncio.Task[None] | None) -> None:
-        if former_worker:  # two workers of one partition must not overlap
-            await asyncio.wait((former_worker,))
+    async def _run_partition(self, partition: HeldPartition, previous_worker: asyncio.Task[None] | None) -> None:
+        """Handle a partition's events until it is revoked or lost."""
+        if previous_worker:  # two workers of one partition must not overlap
+            await asyncio.wait((previous_worker,))
         try:
             while not partition.is_revoked:
                 await self._handle_waiting(partition)
@@ -437,6 +459,7 @@ class Consumer:
                 return
 
     async def _handle(self, event: Event, partition: HeldPartition, lease: PartitionLease) -> None:
+        """Call the handler until it succeeds. Raise `Stale` if the partition is revoked between two attempts."""
         backoff = ExponentialBackoff(RETRY_FIRST_S, RETRY_MAX_S)
         partition.busy_with = event.id
         while True:
@@ -460,9 +483,12 @@ class Consumer:
         while True:
             await self._moved.wait()
             self._moved.clear()
-            held = self.held.values()
-            moved = [each for each in held if parse_position(each.handled) > parse_position(each.committed)]
-            await self._commit({partition: partition.handled for partition in moved})
+            uncommitted = {
+                partition: partition.handled
+                for partition in self.held.values()
+                if parse_position(partition.handled) > parse_position(partition.committed)
+            }
+            await self._commit(uncommitted)
             await asyncio.sleep(COMMIT_EVERY_S)
 
     async def _commit(self, positions: dict[HeldPartition, str]) -> None:

@@ -34,7 +34,7 @@ SCRIPTS = (WRITE, LIST, RETRY, DROP, NEXT, COUNTS)
 
 DEAD_RETRIED = "event.dead_retried"
 DEAD_LETTER_EVENTS = frozenset({"event.dead", "event.dead_dropped"})
-RETRY_SIGN = "!"
+RETRY_SIGN = "!"  # the position of a retry is `id!sequence`
 _encode = msgspec.json.Encoder().encode
 
 
@@ -93,8 +93,8 @@ class DeadLetterPage(NamedTuple):
 class DeadLetterBatchResult(NamedTuple):
     """The result of one batch of `retry` or `drop`.
 
-    `position` is that of the event that records it. `remaining` dead letters were written up to `upto_ms`: pass that
-    time to the next call.
+    `position` is the position of the event that records the batch. `remaining` counts the dead letters that were
+    written up to `upto_ms` and are still left. To continue with them, pass that time to the next call.
     """
 
     position: str
@@ -104,7 +104,7 @@ class DeadLetterBatchResult(NamedTuple):
 
 
 class DeadLetterCounts(NamedTuple):
-    """`dropped` counts the dead letters that were deleted because there were too many."""
+    """The dead letter counters of a group. `dropped` counts those that were deleted because there were too many."""
 
     dead: int = 0
     retrying: int = 0
@@ -145,7 +145,9 @@ class DeadLetters:
     async def page(self, workspace: str, group: str, after: tuple[int, str], limit: int) -> DeadLetterPage:
         """Return dead letters, oldest first, after (milliseconds, id); pass (0, '') for the first page."""
         has_more, *rows = await self.connection.run(LIST, workspace, group, *after, limit)
-        letters = [_decode_stored(at, text) for at, text in zip(rows[1::3], rows[2::3], strict=True)]
+        times = rows[1::3]  # each dead letter has three values: id, time and text
+        texts = rows[2::3]
+        letters = [_decode_stored(at, text) for at, text in zip(times, texts, strict=True)]
         return DeadLetterPage(letters, bool(has_more))
 
     async def retry(self, origin: Origin, group: str, id_: str = "", upto_ms: int = 0) -> DeadLetterBatchResult:
@@ -167,7 +169,10 @@ class DeadLetters:
 
     async def next_retry(self, workspace: str, group: str, partition: int) -> PendingRetry | None:
         reply = await self.connection.run(NEXT, workspace, group, partition)
-        return PendingRetry(_decode_stored(b"0", reply[1]).letter.event, reply[0].decode()) if reply else None
+        if not reply:
+            return None
+        position, text = reply
+        return PendingRetry(_decode_stored(b"0", text).letter.event, position.decode())
 
     async def counts(self, workspace: str, group: str) -> DeadLetterCounts:
         return DeadLetterCounts(*await self.connection.run(COUNTS, workspace, group))

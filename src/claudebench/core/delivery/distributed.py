@@ -88,6 +88,7 @@ class LiveConsumer(Consumer):
         return page
 
     def _go_live(self, partition: HeldPartition) -> None:
+        """Switch a partition from the log to published events, starting with those that arrived during the read."""
         early = self._early.pop(partition.cursor.partition, ())
         partition.waiting.extend(event for event in early if parse_position(event.id) > parse_position(partition.seen))
         partition.is_live = True
@@ -120,6 +121,8 @@ def _weight(event: Event) -> int:
 
 
 class DistributedEventBus:
+    """The distributed strategy: receives published events and passes them to this process's consumers."""
+
     pattern: ClassVar[Pattern] = Pattern.DISTRIBUTED
 
     def __init__(self, dependencies: BusDependencies, scope: BusScope) -> None:

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 
 class HybridEventBus:
+    """The hybrid strategy: runs one consumer per subscription, which reads its partitions from the log."""
+
     pattern: ClassVar[Pattern] = Pattern.HYBRID
 
     def __init__(self, dependencies: BusDependencies, scope: BusScope) -> None:

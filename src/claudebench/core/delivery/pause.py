@@ -34,7 +34,10 @@ MACHINE_ID = Path("/etc/machine-id")
 
 
 class PauseState(NamedTuple):
-    """`reason` is '' while deliveries run. `skipped_ms` is the time of the last resume that skipped the backlog."""
+    """The state of a delivery pause. It is true while deliveries are paused.
+
+    `reason` is '' while deliveries run. `skipped_ms` is the time of the last resume that skipped the backlog.
+    """
 
     reason: str = ""
     since_ms: int = 0
@@ -54,7 +57,7 @@ class DeliveryPause:
     connection: Connection
     given_ms: Callable[[], str] = str
     state: PauseState = RUNNING
-    _read_at_s: float = 0.0
+    _next_read_s: float = 0.0
 
     async def is_paused(self) -> bool:
         """Return whether this process must deliver nothing. The store is read at most twice a second.
@@ -62,14 +65,14 @@ class DeliveryPause:
         Raises:
             ClaudeBenchError: the store is unavailable.
         """
-        if monotonic() >= self._read_at_s:
+        if monotonic() >= self._next_read_s:
             await self.refresh()
         return bool(self.state)
 
     async def refresh(self) -> PauseState:
         """Read the state from the store."""
         await self._run("read")
-        self._read_at_s = monotonic() + READ_EVERY_S
+        self._next_read_s = monotonic() + READ_EVERY_S
         return self.state
 
     async def start(self, data_dir: Path | None) -> None:
@@ -119,7 +122,8 @@ async def count_backlog(log: EventLog, cursors: Cursors, workspace: str, subscri
         page = await log.page(workspace, after, 1_000, subscription.patterns)
         for event in page.events:
             partition = partition_of(event.ordering_key, subscription.partitions)
-            count += parse_position(event.id) > positions.get(partition, start)
+            if parse_position(event.id) > positions.get(partition, start):
+                count += 1
         if not page.has_more:
             return GroupBacklog(count, is_exact=True)
         after = page.next

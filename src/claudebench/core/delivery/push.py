@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 HEARTBEAT_EVERY_S = 1.0
 PUSH_TIMEOUT_S = 5.0
-STALLED_S = 2.0
+STALLED_S = 2.0  # if a round of heartbeats takes longer, this process was paused
 FIRST_NUMBER_BITS = 62  # push numbers start at random, so that a late reply to a restarted notifier matches no push
 _log_unreadable = ThrottledLog.to_log("error")
 _log_failure = ThrottledLog.to_log("error")
@@ -142,6 +142,7 @@ class PushPeer:
         raise Unavailable("no process serves this consumer group: start one that has the subscriber", reason="group")
 
     async def _push_to(self, process: str, event: Event, lease: PartitionLease) -> PushOutcome:
+        """Send an event to one process, and wait for its reply."""
         number = next(self._numbers)
         pending = _PendingPush()
         self._pending[number] = pending
@@ -189,19 +190,21 @@ class PushPeer:
     def _accept(self, push: PushRequest) -> None:
         """Handle a pushed event. It replaces an earlier one of its partition, which the notifier has given up."""
         partition = (push.lease.group, push.lease.partition)
-        former = self._running.get(partition)
-        if former:
-            former.cancel()
-        task = self._running[partition] = asyncio.create_task(
-            self._answer(push, former), name=f"push to {push.lease.group}"
-        )
-        task.add_done_callback(
-            lambda done: self._running.pop(partition) if self._running.get(partition) is done else None
-        )
+        previous = self._running.get(partition)
+        if previous:
+            previous.cancel()
+        task = asyncio.create_task(self._answer(push, previous), name=f"push to {push.lease.group}")
+        self._running[partition] = task
 
-    async def _answer(self, push: PushRequest, former: asyncio.Task[None] | None) -> None:
-        if former:
-            await asyncio.wait((former,))
+        def forget(finished: asyncio.Task[None]) -> None:
+            if self._running.get(partition) is finished:
+                del self._running[partition]
+
+        task.add_done_callback(forget)
+
+    async def _answer(self, push: PushRequest, previous: asyncio.Task[None] | None) -> None:
+        if previous:
+            await asyncio.wait((previous,))
         self._in_progress[id(push)] = push
         try:
             outcome = await self._deliver(push)

@@ -70,7 +70,9 @@ class ServedWorkspace:
 
 @dataclass(slots=True)
 class SubscriberService:
-    """`subscriptions` apply to every workspace; `workspace_subscriptions` returns further ones of one workspace.
+    """The service that runs this process's subscribers in each workspace that has subscriptions.
+
+    `subscriptions` apply to every workspace; `workspace_subscriptions` returns further ones for one workspace.
 
     `workspaces_to_check` returns the workspaces that may need subscribers. It is called for each round, and must
     return every workspace sooner or later.
@@ -120,13 +122,14 @@ class SubscriberService:
             _log_failure("the subscribers of a workspace could not be started", workspace=workspace, exc_info=error)
 
     async def _serve(self, workspace: str) -> None:
+        """Update a workspace's subscriptions, and start serving it if necessary. During a pause it has none."""
         served = self.workspaces.get(workspace)
         is_paused = self.is_paused is not None and await self.is_paused()
         subscriptions = [] if is_paused else await self.subscriptions_of(workspace)
         if not served and not subscriptions:
             return
-        others = sum(len(other.subscriptions) for name, other in self.workspaces.items() if name != workspace)
-        if others + len(subscriptions) > GROUPS_MAX:
+        other_groups = sum(len(other.subscriptions) for name, other in self.workspaces.items() if name != workspace)
+        if other_groups + len(subscriptions) > GROUPS_MAX:
             _log_limit(
                 f"a server runs at most {GROUPS_MAX} subscribers: those of a workspace were not started",
                 workspace=workspace,
@@ -139,5 +142,7 @@ class SubscriberService:
 
 
 def _log_if_failed(workspace: str, task: asyncio.Task[None]) -> None:
-    if not task.cancelled() and (error := task.exception()):
+    if task.cancelled():
+        return
+    if error := task.exception():
         _log_failure("the subscribers of a workspace stopped after an error", workspace=workspace, exc_info=error)

@@ -277,6 +277,7 @@ class EventDeliverer:
             await self._wait_before_retry(max(subscription.backoff.delay_s(attempt), after_s), lease)
 
     async def _wait_before_retry(self, delay_s: float, lease: PartitionLease | None) -> None:
+        """Sleep for `delay_s` and renew the lease. Raise `PartitionReleased` as soon as `stop_retrying` is called."""
         while delay_s >= 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(delay_s, RENEW_EVERY_S)):
@@ -328,7 +329,10 @@ class EventDeliverer:
         slots = self._subscription.slots
         running = list[asyncio.Task[Any]]()
         had_to_wait = slots.locked()
-        await (self._wait_for_slot(lease) if had_to_wait else slots.acquire())
+        if had_to_wait:
+            await self._wait_for_slot(lease)
+        else:
+            await slots.acquire()
         try:
             if had_to_wait:
                 await self._renew_lease(lease)
@@ -340,21 +344,24 @@ class EventDeliverer:
                 slots.release()
 
     async def _wait_for_slot(self, lease: PartitionLease | None) -> None:
-        """Acquire a slot, and renew the lease while other attempts end: a busy consumer has not stopped."""
+        """Wait for a concurrency slot.
+
+        The lease is renewed as long as other attempts finish, so that a busy consumer does not look like a stuck one.
+        """
         slots = self._subscription.slots
         stats = self._subscription.stats
         began_ns = perf_counter_ns()
         acquiring = asyncio.create_task(slots.acquire())
-        ended = stats.handled + stats.failed
+        finished_attempts = stats.handled + stats.failed
         try:
             while not acquiring.done():
                 await asyncio.wait((acquiring,), timeout=SLOT_CHECK_S)
-                if not acquiring.done() and stats.handled + stats.failed > ended:
-                    ended = stats.handled + stats.failed
+                if not acquiring.done() and stats.handled + stats.failed > finished_attempts:
+                    finished_attempts = stats.handled + stats.failed
                     await self._renew_lease(lease)
             record_wait("other events of this subscriber", began_ns)
         except BaseException:
-            if not acquiring.cancel():
+            if not acquiring.cancel():  # too late: the slot was acquired
                 slots.release()
             raise
 
@@ -382,9 +389,10 @@ class EventDeliverer:
         workspace = self._workspace
         letter = DeadLetter(event=event, error=self._describe_error(error), tries=attempts)
         partition = lease.partition if lease else partition_of(event.ordering_key, self._subscription.partitions)
-        if not await _retry_until_answered(
+        is_written = await _retry_until_answered(
             lambda: self._dead_letters.write(workspace, group, lease, letter, partition)
-        ):
+        )
+        if not is_written:
             return "handled"
         self._subscription.stats.dead_letters += 1
         _log_dead_letter(
@@ -401,8 +409,9 @@ class EventDeliverer:
             message = f": {error}"
         except Exception:  # noqa: BLE001 - __str__ of an app's exception can fail
             message = ""
-        text = self._mask(f"{type(error).__name__}{message}".rstrip(": ")[: ERROR_MAX * 4])[:ERROR_MAX]
-        return text.encode(errors="replace").decode()
+        text = f"{type(error).__name__}{message}".rstrip(": ")
+        masked = self._mask(text[: ERROR_MAX * 4])  # more than is kept, so that a secret at the cut is still found
+        return masked[:ERROR_MAX].encode(errors="replace").decode()
 
 
 def _encode_trace_context(event: Event) -> bytes:

@@ -4,9 +4,12 @@
 -- uses  presence sweep event dead_letters
 -- ARGV  given_ms actor meta group id upto
 -- Returns {position, deleted, upto, remaining up to `upto`}; fails with NOT_FOUND if the id is not a dead letter.
--- Without an id the oldest STEP that died up to the time `upto` ('' for now).
-local found, refusal = find_dead_letters(group, id)
+-- Without an id, it deletes the oldest STEP dead letters that were written up to the time `upto` ('' for now).
+local ids, refusal = find_dead_letters(group, id)
 if refusal then return refusal end
-for _, each in ipairs(found) do remove_dead_letter(group, each) end
-local at = #found > 0 and emit('event.dead_dropped', group, dead_letters_payload(group, id, #found)) or last_position()
-return {at, #found, tonumber(upto), count_dead_letters(group)}
+for _, letter_id in ipairs(ids) do remove_dead_letter(group, letter_id) end
+local event_position
+if #ids > 0 then
+  event_position = emit('event.dead_dropped', group, dead_letters_payload(group, id, #ids))
+end
+return {event_position or last_position(), #ids, tonumber(upto), count_dead_letters(group)}

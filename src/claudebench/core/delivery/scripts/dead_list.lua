@@ -8,14 +8,20 @@
 local BYTES_MAX = 1000000
 local from = id == '' and 0 or find_rank(k_letterage(group), at, id, true)
 local ids = redis.call('ZRANGE', k_letterage(group), from, from + limit - 1, 'WITHSCORES')
-local page, bytes = {redis.call('ZCARD', k_letterage(group)) > from + limit and 1 or 0}, 0
-for at_ = 1, #ids, 2 do
-  local letter = redis.call('HGET', k_letters(group), ids[at_])
+local has_more = redis.call('ZCARD', k_letterage(group)) > from + limit
+local page = {has_more and 1 or 0}
+local bytes = 0
+for index = 1, #ids, 2 do
+  local letter_id = ids[index]
+  local written_ms = ids[index + 1]
+  local letter = redis.call('HGET', k_letters(group), letter_id)
   bytes = bytes + #letter
   if bytes > BYTES_MAX and #page > 1 then
-    page[1] = 1
+    page[1] = 1 -- more follow
     break
   end
-  page[#page + 1], page[#page + 2], page[#page + 3] = ids[at_], ids[at_ + 1], letter
+  page[#page + 1] = letter_id
+  page[#page + 1] = written_ms
+  page[#page + 1] = letter
 end
 return page

@@ -17,13 +17,14 @@ if holder ~= '' then
 end
 redis.call('HSET', k_letters(group), id, partition .. ' ' .. letter)
 redis.call('ZADD', k_letterage(group), now_ms, id)
-local event_position = payload ~= '' and emit('event.dead', group, payload, 'partitionKey', id) or ''
-local over = redis.call('ZCARD', k_letterage(group)) - LETTERS_MAX
-if over > 0 then
-  local oldest = redis.call('ZPOPMIN', k_letterage(group), over)
+local event_position = ''
+if payload ~= '' then event_position = emit('event.dead', group, payload, 'partitionKey', id) end
+local excess = redis.call('ZCARD', k_letterage(group)) - LETTERS_MAX
+if excess > 0 then
+  local oldest = redis.call('ZPOPMIN', k_letterage(group), excess)
   for at = 1, #oldest, 2 do redis.call('HDEL', k_letters(group), oldest[at]) end
-  redis.call('HINCRBY', k_lettermeta(group), 'dropped', over)
-  local unreported = redis.call('HINCRBY', k_lettermeta(group), 'untold', over)
+  redis.call('HINCRBY', k_lettermeta(group), 'dropped', excess)
+  local unreported = redis.call('HINCRBY', k_lettermeta(group), 'untold', excess)
   local reported_ms = tonumber(redis.call('HGET', k_lettermeta(group), 'toldMs') or 0)
   if now_ms - reported_ms >= REPORT_EVERY_MS or now_ms < reported_ms then
     redis.call('HSET', k_lettermeta(group), 'untold', 0, 'toldMs', now_ms)
