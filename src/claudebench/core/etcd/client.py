@@ -30,7 +30,7 @@ _URL = re.compile(r"\Aetcd(s?)://([^/?@,]+:\d+(?:,[^/?@,]+:\d+)*)/?((?<=/)[\w-]+
 
 
 class EtcdValue(NamedTuple):
-    """`value` is decoded JSON. `revision` is that of the last write."""
+    """A key in etcd, with its value as decoded JSON and the revision of its last write."""
 
     key: str
     value: Any
@@ -38,10 +38,13 @@ class EtcdValue(NamedTuple):
 
 
 class Etcd:
-    """`problem` is why etcd did not serve the last call, or ''. All keys are below `prefix`."""
+    """A client for one etcd cluster.
+
+    All keys are below `prefix`. `problem` is the reason why etcd did not serve the last call, or ''.
+    """
 
     def __init__(self, url: str) -> None:
-        """Raise `SettingsError` if the URL is invalid."""
+        """Parse the URL without connecting. Raises `SettingsError` if it is invalid."""
         try:
             tls, hosts, name, options = _URL.findall(url)[0]
             address = StoreAddress.from_url(f"redis{tls}+cluster://{hosts}{options}")  # the same list and options
@@ -51,9 +54,9 @@ class Etcd:
             raise SettingsError(URL_FORM) from None
         self.prefix = f"claudebench/{name or 'default'}/"
         self.problem = ""
-        self._node = 0
+        self._node = 0  # the index of the node in use
         self._paused_until_s = 0.0
-        self._full = ""
+        self._space_problem = ""  # set while etcd is full; only a successful write clears it
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     def key(self, key: str) -> dict[str, Any]:
@@ -72,70 +75,85 @@ class Etcd:
 
     async def read(self, *ranges: dict[str, Any]) -> list[dict[str, Any]]:
         """Read ranges at one revision, linearizably. Raises `Unavailable`."""
-        reply = await self.call("kv/txn", {"success": [{"request_range": each} for each in ranges]})
-        return [each["response_range"] for each in reply["responses"]]
+        reply = await self.call("kv/txn", {"success": [{"request_range": key_range} for key_range in ranges]})
+        return [response["response_range"] for response in reply["responses"]]
 
-    def values(self, found: dict[str, Any]) -> list[EtcdValue]:
-        """Decode a range of `read`."""
+    def values(self, range_reply: dict[str, Any]) -> list[EtcdValue]:
+        """Return the decoded values in one of the replies of `read`."""
         return [
             EtcdValue(
-                b64decode(each["key"]).decode().removeprefix(self.prefix),
-                msgspec.json.decode(b64decode(each["value"])) if "value" in each else None,
-                int(each["mod_revision"]),
+                b64decode(entry["key"]).decode().removeprefix(self.prefix),
+                msgspec.json.decode(b64decode(entry["value"])) if "value" in entry else None,
+                int(entry["mod_revision"]),
             )
-            for each in found.get("kvs", ())
+            for entry in range_reply.get("kvs", ())
         ]
 
     async def commit(self, revisions: dict[str, int], *operations: dict[str, Any]) -> bool:
         """Apply operations if the keys still have these revisions, 0 for a missing key. Raises `Unavailable`."""
         compare = [{**self.key(key), "target": "MOD", "mod_revision": revision} for key, revision in revisions.items()]
-        return "succeeded" in await self.call("kv/txn", {"compare": compare, "success": operations}, is_write=True)
+        reply = await self.call("kv/txn", {"compare": compare, "success": operations}, is_write=True)
+        return "succeeded" in reply  # the field is left out if it is false
 
     async def reserve(self, store_id: str) -> str:
         """Reserve the prefix for a store, and return a name for this etcd. Raises `SettingsError` if it is taken."""
-        while "kvs" not in (found := await self.call("kv/range", self.key("store"))):
+        while True:
+            reply = await self.call("kv/range", self.key("store"))
+            if "kvs" in reply:  # the key exists
+                break
             await self.commit({"store": 0}, self.put("store", store_id))
-        if self.values(found)[0].value != store_id:
+        if self.values(reply)[0].value != store_id:
             raise SettingsError(
                 "this etcd is used with another store; add another /NAME to --consensus. If this store replaces that "
                 f"one, run `etcdctl del {self.prefix}store`"
             )
-        return f"etcd (cluster {int(found['header']['cluster_id']):x}, keys {self.prefix})"
+        return f"etcd (cluster {int(reply['header']['cluster_id']):x}, keys {self.prefix})"
 
     async def call(self, path: str, request: dict[str, Any], *, is_write: bool = False) -> dict[str, Any]:
-        """Send a request. Raises `Unavailable`, with the outcome `unknown` if a write may have been applied."""
+        """Send a request, trying each node in turn. A write that may have arrived is not sent again.
+
+        Raises:
+            Unavailable: no node served the request. The outcome is `unknown` if a write may have been applied.
+        """
         body = msgspec.json.encode(request)
-        is_unknown = False
-        for _ in self._nodes if monotonic() >= self._paused_until_s else ():
+        if monotonic() < self._paused_until_s:
+            raise Unavailable(self.problem, retryAfterMs=500, reason="etcd")
+        may_be_applied = False
+        for _ in self._nodes:
             node = self._node
             status = 0
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     socket = await self._connect()
-                    is_unknown = is_write
+                    may_be_applied = is_write
                     status, reply = await self._exchange(node, socket, path, body)
                 if status == HTTPStatus.OK:
-                    self._full = "" if is_write else self._full
-                    self.problem = self._full
+                    if is_write:
+                        self._space_problem = ""
+                    self.problem = self._space_problem
                     return reply
                 error = str(reply.get("message"))
             except (OSError, msgspec.DecodeError) as failure:
                 error = str(failure) or f"no reply within {TIMEOUT_S:g} s"
             if "space exceeded" in error:
-                self.problem = self._full = "etcd is full; compact and defragment it, then disarm its alarm"
+                self._space_problem = "etcd is full; compact and defragment it, then disarm its alarm"
+                self.problem = self._space_problem
             if status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS}:
                 raise Unavailable(f"etcd refused the request: {error}", retryAfterMs=1000, reason="etcd")
-            self.problem = "etcd does not answer ({}:{}: {}); check that most of its nodes run".format(
-                *self._nodes[node], error
-            )
-            if node == self._node:
-                self._node = (node + 1) % len(self._nodes)
-                self.close()
-            if is_unknown:
+            self._fail_over(node, error)
+            if may_be_applied:
                 raise Unavailable(self.problem, outcome="unknown", retryAfterMs=500, reason="etcd")
         if monotonic() >= self._paused_until_s:
             self._paused_until_s = monotonic() + PAUSE_S
         raise Unavailable(self.problem, retryAfterMs=500, reason="etcd")
+
+    def _fail_over(self, node: int, error: str) -> None:
+        """Record a node's error and switch to the next node, unless a concurrent call has switched already."""
+        host, port = self._nodes[node]
+        self.problem = f"etcd does not answer ({host}:{port}: {error}); check that most of its nodes run"
+        if node == self._node:
+            self._node = (node + 1) % len(self._nodes)
+            self.close()
 
     def close(self) -> None:
         """Close the sockets that are not in use."""
@@ -152,15 +170,20 @@ class Etcd:
     async def _exchange(
         self, node: int, socket: tuple[asyncio.StreamReader, asyncio.StreamWriter], path: str, body: bytes
     ) -> tuple[int, dict[str, Any]]:
-        (reader, writer), parser, response = socket, ResponseReader(), None
+        """Send one HTTP request, and return the status and the decoded body. Keep the socket if it can be reused."""
+        reader, writer = socket
+        host, _ = self._nodes[node]
+        parser = ResponseReader()
+        response = None
         try:
             # With this header, a node that is cut off from the others refuses at once.
-            headers = b"Host: %b\r\nGrpc-Metadata-Hasleader: true\r\n" % self._nodes[node][0].encode()
+            headers = b"Host: %b\r\nGrpc-Metadata-Hasleader: true\r\n" % host.encode()
             writer.write(encode_request(f"POST /v3/{path}".encode(), headers, body))
             while not response:
                 response = parser.feed(await reader.read(CHUNK_BYTES))
         finally:
-            if response and response.keeps_alive and node == self._node and len(self._idle) < IDLE_SOCKETS_MAX:
+            is_reusable = response and response.keeps_alive and node == self._node
+            if is_reusable and len(self._idle) < IDLE_SOCKETS_MAX:
                 self._idle.append(socket)
             else:
                 writer.transport.abort()

@@ -1,11 +1,13 @@
 """JSON documents in etcd, whose changes have events in the log of the store.
 
-A key is `KIND/NAME`. Each kind has a head in each workspace, and each change replaces it by compare-and-set. The head
-has the revision of the change, and is the outbox for its events. The store has the last revision that it has appended,
-so any server can append them, once. The next change does that first, so the log has the order of etcd.
+A key is `KIND/NAME`. Each kind has one head per workspace, and every change replaces the head by compare-and-set.
 
-A revision is our own number, not that of etcd. It is above all terms that the store knows, so it does not go down with
-a new or restored etcd. The clock of the store ends leases, but no revision depends on it.
+The head is also an outbox: it holds the revision and the events of the latest change. The store remembers the last
+revision that it has appended, so any server can append the events without duplicating them. A change first appends the
+previous change's events if they are missing, so the log has the same order as etcd.
+
+A revision is our own number, not etcd's. It is above all terms that the store knows, so it does not go down with a new
+or restored etcd. The store's clock ends leases, but no revision depends on it.
 """
 
 from __future__ import annotations
@@ -15,10 +17,12 @@ from base64 import b64encode
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakValueDictionary
 
+from msgspec import Struct, convert
 from msgspec.json import decode, encode
+from msgspec.structs import replace
 
 from claudebench.core.background import every
 from claudebench.core.cluster.consensus import APPEND, BEGIN
@@ -28,49 +32,80 @@ from claudebench.errors import ClaudeBenchError, Conflict, LimitReached
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from claudebench.core.etcd.client import Etcd
+    from claudebench.core.etcd.client import Etcd, EtcdValue
     from claudebench.core.store.connection import Connection
 
     Decision = tuple[Any, Sequence[tuple[str, str, object]], Any]
     """The new document or None; the type, subject and payload of each event; the reply."""
     Decide = Callable[[Any, int, int], Decision]
+    Summarise = Callable[[Any], object]
 
 DOCUMENTS_MAX = 10_000  # of a kind in a workspace
-REPLY_KEPT_S = 3_600
+REPLY_KEPT_S = 3_600  # how long an idempotency key works
 RELAY_EVERY_S = 1.0
+NO_LEASE = "0"
+
+
+class DocumentHead(Struct):
+    """The latest change to the documents of one kind in a workspace."""
+
+    revision: int = 0
+    lost: int = 0  # etcd may have lost changes up to this revision
+    actor: str = ""
+    meta: str = ""
+    events: list[str] = []  # type, subject and payload of each event
+
+
+class _ChangeResult(NamedTuple):
+    """The reply to a change, and the head to append to the log; None if the change has no events."""
+
+    reply: Any
+    head: DocumentHead | None
+
+
+class _SharedLease(NamedTuple):
+    """An etcd lease that new keys can use until `usable_until_s`."""
+
+    id: str
+    usable_until_s: float
 
 
 @dataclass(slots=True)
 class Documents:
-    """All methods raise `ClaudeBenchError` if etcd or the store does not reply."""
+    """The documents of all workspaces. All methods raise `ClaudeBenchError` if etcd or the store does not reply."""
 
     etcd: Etcd
     connection: Connection
     given_ms: Callable[[], str] = str
-    _turns: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
-    _leases: dict[int, tuple[str, float]] = field(default_factory=dict)  # by seconds kept: id, last time to use it
-    _relayed: int = 0
+    _head_locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    _leases: dict[int, _SharedLease] = field(default_factory=dict)  # by the seconds for which keys are kept
+    _relayed: int = 0  # etcd's own revision, up to which `relay` has read the heads
 
     async def now_ms(self, workspace: str, given_ms: str) -> int:
         """Return the time of the store."""
-        return int((await self.connection.run(BEGIN, workspace, given_ms, "", b"", ""))[0])
+        now_ms, _, _ = await self.connection.run(BEGIN, workspace, given_ms, "", b"", "")
+        return int(now_ms)
 
     async def read(self, workspace: str, key: str) -> Any:
         """Return a document, or None."""
-        (found,) = await self.etcd.read(self.etcd.key(f"documents/{workspace}/{key}"))
-        return next((each.value["document"] for each in self.etcd.values(found)), None)
+        (entry,) = await self._read_keys(f"documents/{workspace}/{key}")
+        return entry.value["document"] if entry else None
 
     async def list(self, workspace: str, prefix: str) -> dict[str, Any]:
         """Return the documents whose keys begin with `prefix`, sorted by key."""
         start = f"documents/{workspace}/"
-        (found,) = await self.etcd.read(self.etcd.keys(start + prefix))
-        return {each.key[len(start) :]: each.value["document"] for each in self.etcd.values(found)}
+        (reply,) = await self.etcd.read(self.etcd.keys(start + prefix))
+        return {entry.key.removeprefix(start): entry.value["document"] for entry in self.etcd.values(reply)}
 
     async def summaries(self, kind: str, workspace: str = "", *, after: str = "", limit: int = 0) -> Sequence[Any]:
         """Return the workspace, name and summary of documents, sorted by name. The default is all workspaces."""
-        start = f"summaries/{kind}/{workspace and workspace + '/'}"
-        (found,) = await self.etcd.read({**self.etcd.keys(start, after), "limit": limit})
-        return [(*each.key.split("/", 3)[2:], each.value) for each in self.etcd.values(found)]
+        start = f"summaries/{kind}/{workspace}/" if workspace else f"summaries/{kind}/"
+        (reply,) = await self.etcd.read({**self.etcd.keys(start, after), "limit": limit})
+        summaries = []
+        for entry in self.etcd.values(reply):
+            _, _, entry_workspace, name = entry.key.split("/", 3)
+            summaries.append((entry_workspace, name, entry.value))
+        return summaries
 
     async def change(
         self,
@@ -80,106 +115,173 @@ class Documents:
         *,
         keep_s: int = 0,
         is_lease: bool = False,
-        summarise: Callable[[Any], object] | None = None,
+        summarise: Summarise | None = None,
     ) -> tuple[Any, str]:
         """Apply `decide(document or None, revision, now_ms) -> (new document or None, events, reply)` atomically.
 
-        `decide` can run several times. The revision is higher than that of all earlier changes of the kind. The reply
-        is returned as decoded JSON, with the position of the last event: '' if there is none yet. A reply with events
-        is kept for the idempotency key. With `keep_s`, etcd deletes the document some time after so many seconds. With
-        `is_lease`, a document counts as missing if etcd has lost changes since it was written. `summarise` returns
-        the entry of a document in `summaries`, or None. A document with a summary is kept.
+        Return the reply as decoded JSON, and the position of the last event, or '' if none has been appended yet. If
+        there are events, the reply is stored under the idempotency key.
+
+        Args:
+            origin: the workspace, the caller and the idempotency key.
+            key: the document's `KIND/NAME`.
+            decide: can run several times. Its revision is higher than all earlier revisions of the kind.
+            keep_s: lets etcd delete the document after this many seconds, unless it has a summary; 0 for never.
+            is_lease: the document counts as missing if etcd has lost changes since it was written.
+            summarise: returns the document's entry in `summaries`, or None.
 
         Raises:
             LimitReached: the workspace has 10,000 documents of the kind.
             Conflict: the idempotency key was used for another call.
         """
-        head_key = f"heads/{origin.workspace}/{key.partition('/')[0]}"
-        outcome = None
-        async with self._turns.setdefault(head_key, asyncio.Lock()):  # so only servers race, not calls
-            while outcome is None:
-                outcome = await self._try(origin, key, head_key, decide, summarise, keep_s=keep_s, is_lease=is_lease)
-            reply, head = outcome
-            with suppress(ClaudeBenchError):  # the change has taken effect, and `relay` appends its events
-                return reply, await self._append(head_key, head, origin.span_id) if head else ""
-        return reply, ""
+        kind, _, _ = key.partition("/")
+        head_key = f"heads/{origin.workspace}/{kind}"
+        result = None
+        position = ""
+        async with self._head_locks.setdefault(head_key, asyncio.Lock()):  # so only servers race, not calls
+            while result is None:
+                result = await self._try_change(
+                    origin, key, head_key, decide, summarise, keep_s=keep_s, is_lease=is_lease
+                )
+            if result.head:
+                with suppress(ClaudeBenchError):  # the change has taken effect, and `relay` appends its events
+                    position = await self._append(head_key, result.head, origin.span_id)
+        return result.reply, position
 
     async def relay(self, check_engine: Callable[[], Awaitable[None]]) -> None:
         """Append the events that a server has left in the outboxes, until cancelled."""
 
         async def step() -> None:
-            (found,) = await self.etcd.read({**self.etcd.keys("heads/"), "min_mod_revision": self._relayed + 1})
+            (reply,) = await self.etcd.read({**self.etcd.keys("heads/"), "min_mod_revision": self._relayed + 1})
             await check_engine()
-            for head in self.etcd.values(found):
-                if head.value["events"]:
-                    await self._append(head.key, head.value)
-            self._relayed = int(found["header"]["revision"])
+            for entry in self.etcd.values(reply):
+                head = convert(entry.value, DocumentHead)
+                if head.events:
+                    await self._append(entry.key, head)
+            self._relayed = int(reply["header"]["revision"])
 
         with closing(self.etcd):
             await every(RELAY_EVERY_S, step)
 
-    async def _try(
-        self, origin: Origin, key: str, head_key: str, decide: Decide, summarise: Any, *, keep_s: int, is_lease: bool
-    ) -> tuple[Any, dict[str, Any] | None] | None:
-        """Return the reply, and the head if it has the events of the call; or None after a lost race."""
+    async def _try_change(
+        self,
+        origin: Origin,
+        key: str,
+        head_key: str,
+        decide: Decide,
+        summarise: Summarise | None,
+        *,
+        keep_s: int,
+        is_lease: bool,
+    ) -> _ChangeResult | None:
+        """Make one attempt at `change`: read, decide, and commit. Return None if another server was faster."""
         etcd = self.etcd
         workspace = origin.workspace
-        kind = key.partition("/")[0]
-        once_key, fingerprint = origin.idempotency or ("", b"")
-        keys = (head_key, f"documents/{workspace}/{key}", f"replies/{workspace}/{once_key}/")
-        heads, stored, kept = map(etcd.values, await etcd.read(*map(etcd.key, keys)))
-        head = heads[0].value if heads else {"revision": 0, "lost": 0, "events": []}
-        # After the document: with an earlier time, its lease would look as if the clock had been set back.
+        kind, _, name = key.partition("/")
+        idempotency_key, fingerprint = origin.idempotency or ("", b"")
+        document_key = f"documents/{workspace}/{key}"
+        reply_key = f"replies/{workspace}/{idempotency_key}/"
+        head_entry, document_entry, reply_entry = await self._read_keys(head_key, document_key, reply_key)
+        head = convert(head_entry.value, DocumentHead) if head_entry else DocumentHead()
+        # Read the time after the document. With an earlier time, its lease would look as if the clock had gone back.
         now_ms, appended, floor = await self.connection.run(BEGIN, workspace, *origin.script_arguments, kind)
-        if appended > head["revision"] and etcd.values((await etcd.read(etcd.key(head_key)))[0]) != heads:
-            return None  # another server was quicker; otherwise etcd has lost changes
-        if head["events"] and head["revision"] > appended:
+
+        lost = head.lost
+        if appended > head.revision:  # the log is ahead: either another server was faster, or etcd has lost changes
+            (current_head_entry,) = await self._read_keys(head_key)
+            if current_head_entry != head_entry:
+                return None
+            lost = appended
+        if head.events and head.revision > appended:  # the log lacks the events of the previous change
             await self._append(head_key, head)
-        if kept and kept[0].value["fingerprint"] != b64encode(fingerprint).decode():
-            raise Conflict("the idempotency key was used for another call; use a new one", reason="key")
-        if kept:
-            return kept[0].value["reply"], {**head, "revision": 0}  # which only returns the position
-        revision = max(head["revision"], floor) + 1
-        lost = appended if appended > head["revision"] else head["lost"]
-        old = stored[0].value["document"] if stored and (stored[0].value["revision"] > lost or not is_lease) else None
-        old_text = encode(old)
-        document, events, reply = decide(old, revision, now_ms)
-        reply = decode(encode(reply))
+        if reply_entry:
+            return _replay(reply_entry, fingerprint, head)
+
+        revision = max(head.revision, floor) + 1
+        old_document = _valid_document(document_entry, lost, is_lease=is_lease)
+        old_text = encode(old_document)  # now, because `decide` may change the document in place
+        document, events, reply = decide(old_document, revision, now_ms)
+        reply = decode(encode(reply))  # the same types as in a stored reply
         if not events and encode(document) == old_text:
-            return reply, None
-        if not stored:
-            await self._check_room(workspace, kind)
-        head = {"revision": revision, "lost": lost, "actor": origin.actor, "meta": origin.meta.decode()}
-        head["events"] = [each for *names, payload in events for each in (*names, encode(payload).decode())]
+            return _ChangeResult(reply, None)
+        if not document_entry:
+            await self._check_document_limit(workspace, kind)
+
+        new_head = DocumentHead(revision, lost, origin.actor, origin.meta.decode(), _flatten_events(events))
+        summary = summarise(document) if summarise and document else None
+        value = {"document": document, "revision": revision} if document else document
         try:
-            summary = summarise(document) if summarise and document else None
-            value = document and {"document": document, "revision": revision}
-            lease = await self._lease(keep_s if document and not summary else 0)
-            writes = [etcd.put(head_key, head), etcd.put(keys[1], value, lease)]
-            writes.append(etcd.put(f"summaries/{kind}/{workspace}/{key.partition('/')[2]}", summary))
-            if once_key and events:
-                value = {"fingerprint": fingerprint, "reply": reply}
-                writes.append(etcd.put(keys[2], value, await self._lease(REPLY_KEPT_S)))
-            is_committed = await etcd.commit({head_key: heads[0].revision if heads else 0, keys[2]: 0}, *writes)
+            lease = await self._lease(keep_s) if document and not summary else NO_LEASE
+            writes = [
+                etcd.put(head_key, new_head),
+                etcd.put(document_key, value, lease),
+                etcd.put(f"summaries/{kind}/{workspace}/{name}", summary),
+            ]
+            if idempotency_key and events:
+                reply_lease = await self._lease(REPLY_KEPT_S)
+                writes.append(etcd.put(reply_key, {"fingerprint": fingerprint, "reply": reply}, reply_lease))
+            expected_revisions = {head_key: head_entry.revision if head_entry else 0, reply_key: 0}
+            is_committed = await etcd.commit(expected_revisions, *writes)
         except ClaudeBenchError:
             self._leases.clear()  # a restored etcd does not have them
             raise
-        return (reply, head if events else None) if is_committed else None
+        result = _ChangeResult(reply, new_head if events else None)
+        return result if is_committed else None
 
-    async def _check_room(self, workspace: str, kind: str) -> None:
-        (found,) = await self.etcd.read({**self.etcd.keys(f"documents/{workspace}/{kind}/"), "count_only": True})
-        if int(found.get("count", 0)) >= DOCUMENTS_MAX:
+    async def _read_keys(self, *keys: str) -> Sequence[EtcdValue | None]:
+        """Read keys at one revision. The entry of a missing key is None."""
+        entries = []
+        for reply in await self.etcd.read(*map(self.etcd.key, keys)):
+            values = self.etcd.values(reply)
+            entries.append(values[0] if values else None)
+        return entries
+
+    async def _check_document_limit(self, workspace: str, kind: str) -> None:
+        (reply,) = await self.etcd.read({**self.etcd.keys(f"documents/{workspace}/{kind}/"), "count_only": True})
+        if int(reply.get("count", 0)) >= DOCUMENTS_MAX:
             reason = "keys" if kind == "state" else f"{kind}s"
             raise LimitReached(f"the workspace has too many {reason}", reason=reason, limit=DOCUMENTS_MAX)
 
-    async def _append(self, head_key: str, head: dict[str, Any], span_id: int = 0) -> str:
+    async def _append(self, head_key: str, head: DocumentHead, span_id: int = 0) -> str:
+        """Append a head's events to the log, unless it has them already. Return the last position of the log."""
         _, workspace, kind = head_key.split("/")
-        origin = Origin(workspace, head["actor"], head["meta"].encode(), self.given_ms(), span_id=span_id)
-        return str((await self.connection.change(APPEND, origin, kind, head["revision"], *head["events"]))[0].decode())
+        origin = Origin(workspace, head.actor, head.meta.encode(), self.given_ms(), span_id=span_id)
+        (position,) = await self.connection.change(APPEND, origin, kind, head.revision, *head.events)
+        return str(position.decode())
 
     async def _lease(self, keep_s: int) -> str:
-        """Return a lease of etcd that lasts at least `keep_s` seconds. Many keys share one."""
-        if keep_s and self._leases.get(keep_s, ("", 0.0))[1] <= monotonic():
-            until_s = monotonic() + keep_s // 50
-            self._leases[keep_s] = (await self.etcd.call("lease/grant", {"TTL": keep_s + keep_s // 50}))["ID"], until_s
-        return self._leases[keep_s][0] if keep_s else "0"
+        """Return the id of an etcd lease that lasts at least `keep_s` seconds, or `NO_LEASE` for 0."""
+        if not keep_s:
+            return NO_LEASE
+        lease = self._leases.get(keep_s)
+        if lease is None or lease.usable_until_s <= monotonic():
+            # The lease lasts 2 % longer than needed, so all keys that are written within that time can share it.
+            extra_s = keep_s // 50
+            usable_until_s = monotonic() + extra_s
+            granted = await self.etcd.call("lease/grant", {"TTL": keep_s + extra_s})
+            lease = _SharedLease(granted["ID"], usable_until_s)
+            self._leases[keep_s] = lease
+        return lease.id
+
+
+def _replay(reply_entry: EtcdValue, fingerprint: bytes, head: DocumentHead) -> _ChangeResult:
+    """Return the stored result of a repeated call. Raise `Conflict` if it belongs to a different call."""
+    if reply_entry.value["fingerprint"] != b64encode(fingerprint).decode():
+        raise Conflict("the idempotency key was used for another call; use a new one", reason="key")
+    # Appending revision 0 adds no events, and only returns the position of the log.
+    return _ChangeResult(reply_entry.value["reply"], replace(head, revision=0))
+
+
+def _valid_document(entry: EtcdValue | None, lost: int, *, is_lease: bool) -> Any:
+    """Return an entry's document, or None if it is missing or is a lease from before etcd lost changes."""
+    if entry is None or (is_lease and entry.value["revision"] <= lost):
+        return None
+    return entry.value["document"]
+
+
+def _flatten_events(events: Sequence[tuple[str, str, object]]) -> list[str]:
+    """Return the type, subject and JSON payload of each event in one list, as the script `etcd_append` takes them."""
+    fields = []
+    for event_type, subject, payload in events:
+        fields += [event_type, subject, encode(payload).decode()]
+    return fields
