@@ -29,11 +29,11 @@ if TYPE_CHECKING:
     from claudebench.core.log.stream import EventLog, PositionCheck
     from claudebench.core.log.type_filter import TypeFilter
 
-BEHIND_MAX = FRAMES_MAX
-STALLED_S = 30.0
-PORTION_BYTES = 65_536
-PAGE = 128
-PAGES_AT_ONCE = 4
+BEHIND_MAX = FRAMES_MAX  # events by which a listener that was live may fall behind
+STALLED_S = 30.0  # how long a transport may stay full
+PORTION_BYTES = 65_536  # about the size of one write to a transport
+PAGE = 128  # events in one read of the log
+PAGES_AT_ONCE = 4  # concurrent reads of the log for all listeners of a process
 RETRY_AFTER_S = 0.2
 
 
@@ -79,6 +79,8 @@ class Sink(Protocol):
 
 
 class FeedListener:
+    """A receiver of a workspace's events: its transport, filter and position. `feed` is None after it has left."""
+
     __slots__ = ("_position", "feed", "full_since", "paging", "ring_index", "sink", "type_filter", "was_live")
 
     def __init__(self, sink: Sink, type_filter: TypeFilter, feed: WorkspaceFeed) -> None:
@@ -126,7 +128,7 @@ class WorkspaceFeed:
     pages: asyncio.Semaphore
     on_empty: Callable[[], None]
     live: dict[tuple[TypeFilter, EventEncoder], set[FeedListener]] = field(default_factory=dict)
-    others: set[FeedListener] = field(default_factory=set)
+    others: set[FeedListener] = field(default_factory=set)  # the listeners that are not live
 
     def is_live(self, listener: FeedListener) -> bool:
         return listener in self.live.get((listener.type_filter, listener.sink.encoder), ())
@@ -139,7 +141,9 @@ class WorkspaceFeed:
 
         `gap` reports that the log no longer holds the event at `begin`.
         """
-        position = gap.last if gap else begin or self.ring.position
+        position = begin or self.ring.position
+        if gap:
+            position = gap.last
         listener.set_position(position)
         self.others.add(listener)
         listener.sink.send_begin(position)
@@ -174,9 +178,10 @@ class WorkspaceFeed:
             for frame in portion:
                 self.ring.append(frame)
             for key, group in list(self.live.items()):
-                self._send(key, group, portion)
+                self._send_to_live_group(key, group, portion)
         for listener in list(self.others):
-            if listener.was_live and listener.ring_index >= 0 and self.ring.end - listener.ring_index > BEHIND_MAX:
+            events_behind = self.ring.end - listener.ring_index if listener.ring_index >= 0 else 0
+            if listener.was_live and events_behind > BEHIND_MAX:
                 self._cut(listener)
             elif not listener.sink.is_full and not listener.paging:
                 self.advance(listener)
@@ -218,7 +223,10 @@ class WorkspaceFeed:
             self._write(listener, portion)
         listener.full_since = monotonic()
 
-    def _send(self, key: tuple[TypeFilter, EventEncoder], group: set[FeedListener], portion: list[Frame]) -> None:
+    def _send_to_live_group(
+        self, key: tuple[TypeFilter, EventEncoder], group: set[FeedListener], portion: list[Frame]
+    ) -> None:
+        """Write events to live listeners with the same filter and encoding. A full listener stops being live."""
         type_filter, encoder = key
         encoded = [frame.encode_with(encoder) for frame in portion if type_filter.match(frame.type)]
         if not encoded:
@@ -227,7 +235,8 @@ class WorkspaceFeed:
         self.stats.deliveries += len(encoded) * len(group)
         for listener in group:
             listener.sink.write(data)
-        for listener in [listener for listener in group if listener.sink.is_full]:
+        full_listeners = [listener for listener in group if listener.sink.is_full]
+        for listener in full_listeners:
             listener.set_position(self.ring.position, self.ring.end)
             self._leave_group(listener)
             self.others.add(listener)
@@ -254,12 +263,14 @@ class WorkspaceFeed:
                 del self.live[key]
 
     def _cut(self, listener: FeedListener) -> None:
+        """Disconnect a listener that has fallen too far behind."""
         self.stats.lagged += 1
         position = listener.position
         self.remove(listener)
         listener.sink.close_lagged(position)
 
     def _start_paging(self, listener: FeedListener) -> None:
+        """Start reading the log for a listener, unless it is reading already or is ahead of this process."""
         if not listener.paging and parse_position(listener.position) <= self.ring.last:
             listener.paging = asyncio.create_task(self._read_pages(listener), name="feed paging")
 
@@ -277,6 +288,7 @@ class WorkspaceFeed:
             self.advance(listener)
 
     async def _read_page(self, listener: FeedListener) -> None:
+        """Read the next page of the log for a listener, send it, and advance the listener's position."""
         floor = self.ring.floor_position
         after = listener.position
         patterns = listener.type_filter.patterns
@@ -285,12 +297,13 @@ class WorkspaceFeed:
         async with self.pages:
             page = await self.log.page(self.workspace, after, PAGE, types)
         if listener.position != after or not listener.feed:
-            return
+            return  # the listener was moved or removed during the read
         self.stats.pages += 1
         if parse_position(page.trimmed) > parse_position(after):
             listener.set_position(after)
             self.report_gap(listener, FeedGap(after, trimmed=page.trimmed))
         self._write_page(listener, map(Frame, page.events))
+        # If the whole page was sent, also skip the events after it that the filter left out.
         reached = page.next if page.has_more else max(page.next, floor, key=parse_position)
         if not listener.sink.is_full and parse_position(listener.position) < parse_position(reached):
             listener.set_position(reached)

@@ -54,26 +54,32 @@ if TYPE_CHECKING:
 
 
 class Ring:
+    """A buffer of the newest events, limited in number and bytes. `position` is `last` as text."""
+
     def __init__(self, last: str, frames_max: int = FRAMES_MAX, bytes_max: int = BYTES_MAX) -> None:
         self._frames: list[Frame | None] = [None] * frames_max
         self._bytes_max = bytes_max
-        self.begin = self.end = self.bytes = 0
+        self.begin = 0
+        self.end = 0
+        self.bytes = 0
         self.reset(last)
 
     def reset(self, last: str) -> None:
         """Remove all events and continue after the position `last`. Indexes continue too."""
         while self.begin < self.end:
-            self._drop()
+            self._drop_oldest()
         self.floor = self.last = parse_position(last)
         self.position = last
 
     def append(self, frame: Frame) -> None:
+        """Add a frame. First drop the oldest ones while no slot is free or the byte limit is exceeded."""
         while self.end - self.begin >= len(self._frames) or (self.bytes > self._bytes_max and self.end > self.begin):
-            self._drop()
+            self._drop_oldest()
         self._frames[self.end % len(self._frames)] = frame
         self.end += 1
         self.bytes += frame.weight
-        self.last, self.position = frame.id, frame.position
+        self.last = frame.id
+        self.position = frame.position
 
     def from_(self, index: int) -> Iterator[Frame]:
         """Yield the frames from `index` on, which must be in the buffer."""
@@ -91,7 +97,7 @@ class Ring:
         """Return the index of the first event after a position, which must not be before `floor`."""
         return self.begin + bisect_right(_Ids(self), position)
 
-    def _drop(self) -> None:
+    def _drop_oldest(self) -> None:
         at = self.begin % len(self._frames)
         frame = self._frames[at]
         assert frame

@@ -44,15 +44,18 @@ _decode = msgspec.json.Decoder(Event).decode
 BLOCK_MS = 2_000
 SHORT_BLOCK_MS = 200  # if a read cannot be unblocked for a further workspace
 CONNECT_WITHIN_S = 0.5
-BATCH = 250
+BATCH = 250  # events of a workspace in one read
 RETRY_AFTER_S = 0.1
 UNBLOCK_EVERY_S = 0.005
 PAUSE_MAX_S = 0.010
-PAUSE_FROM_S = 0.001
+PAUSE_FROM_S = 0.001  # a delivery that takes longer is followed by a pause
 
 
 class Tailer:
-    """`connection` must not be used for anything else, because the tailer blocks it, unless it is to a Cluster."""
+    """The reader of new events for all listeners of this process, with one feed per workspace.
+
+    The tailer blocks `connection`, so nothing else may use it. On a Cluster it opens separate connections instead.
+    """
 
     def __init__(self, log: EventLog, connection: Connection, frames_max: int = FRAMES_MAX) -> None:
         self.stats = FeedStats()
@@ -64,7 +67,7 @@ class Tailer:
         self._frames_max = frames_max
         self._feeds: dict[str, WorkspaceFeed] = {}
         self._pages = asyncio.Semaphore(PAGES_AT_ONCE)
-        self._wanted = asyncio.Event()
+        self._wanted = asyncio.Event()  # set while the shared reader has feeds
 
     async def join(self, workspace: str, sink: Sink, type_filter: TypeFilter, begin: str = "") -> FeedListener:
         """Add a listener that starts after the position `begin`, or with the next event.
@@ -83,7 +86,10 @@ class Tailer:
             ClaudeBenchError: the store is unavailable.
         """
         feed = self._feeds.get(workspace)
-        return feed.ring.position if feed else (await self._log.check_position(workspace, "")).last or BEGINNING
+        if feed:
+            return feed.ring.position
+        check = await self._log.check_position(workspace, "")
+        return check.last or BEGINNING
 
     def recent(self, workspace: str, after: str, limit: int, accepts: Callable[[str], bool]) -> EventPage | None:
         """Return events after a position from memory; None if the buffer has none or begins too late."""
@@ -91,9 +97,10 @@ class Tailer:
         if not feed or not feed.ring.floor <= parse_position(after) < feed.ring.last:
             return None
         ring = feed.ring
-        frames = list(islice(ring.from_(ring.index_after(parse_position(after))), limit))
+        first_index = ring.index_after(parse_position(after))
+        frames = list(islice(ring.from_(first_index), limit))
         events = [_decode(frame.json) for frame in frames if accepts(frame.type)]
-        return EventPage(events, frames[-1].id < ring.last, frames[-1].position, "")
+        return EventPage(events, has_more=frames[-1].id < ring.last, next=frames[-1].position, trimmed="")
 
     def is_current(self, workspace: str) -> bool:
         """Return False after a failed read of a workspace, until the next one succeeds."""
@@ -102,13 +109,15 @@ class Tailer:
     @property
     def lag_s(self) -> float:
         """The time for which a read is overdue; 0 while reads succeed or nobody listens."""
-        times = (each.read_at_s for each in (self._shared, *self._readers.values()) if each.feeds)
-        return max(monotonic() - min(times, default=inf) - BLOCK_MS / 1000, 0.0)
+        readers = (self._shared, *self._readers.values())
+        oldest_read_s = min((reader.read_at_s for reader in readers if reader.feeds), default=inf)
+        return max(monotonic() - oldest_read_s - BLOCK_MS / 1000, 0.0)
 
     async def run(self) -> None:
         """Read and send events until cancelled."""
         try:
-            while await self._wanted.wait():
+            while True:
+                await self._wanted.wait()
                 await self._shared.read()
         finally:
             for task in self._tasks:
@@ -116,6 +125,7 @@ class Tailer:
             await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _open(self, workspace: str) -> WorkspaceFeed:
+        """Create a workspace's feed at the end of its log, unless a concurrent call was faster."""
         last = (await self._log.check_position(workspace, "")).last or BEGINNING
         if workspace not in self._feeds:
             ring = Ring(last, self._frames_max)
@@ -132,13 +142,15 @@ class Tailer:
         return self._feeds[workspace]
 
     def _reader_of(self, workspace: str) -> FeedReader:
+        """Return the reader for a workspace, and make sure that it runs."""
         connection = self._shared.connection
         if not connection.is_cluster:
             self._wanted.set()
             return self._shared
         if workspace not in self._readers:
             reader = self._readers[workspace] = FeedReader(self._log, connection.for_blocking(workspace))
-            self._tasks.add(task := asyncio.create_task(self._follow(workspace, reader), name="tailer"))
+            task = asyncio.create_task(self._follow(workspace, reader), name="tailer")
+            self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         return self._readers[workspace]
 
@@ -165,7 +177,7 @@ class FeedReader:
         self._own_log = EventLog(connection, log.catalogue)
         self._generation = 0
         self._client = 0  # the client id of the connection, or 0 if its read cannot be unblocked
-        self._watched: frozenset[str] = frozenset()
+        self._watched: frozenset[str] = frozenset()  # the workspaces of the read that is blocked now
 
     def add(self, feed: WorkspaceFeed) -> None:
         if not self.feeds:
@@ -200,6 +212,7 @@ class FeedReader:
             self._client = 0  # the store does not permit it: reads end after SHORT_BLOCK_MS
 
     async def _read_once(self) -> None:
+        """Read and send the next events. After a reconnect, first check each feed for missing events."""
         generation = self.connection.generation
         if generation != self._generation:
             self._client = 0
@@ -209,13 +222,14 @@ class FeedReader:
             for feed in list(self.feeds.values()):
                 await self._check_gap(feed)
             if generation != self.connection.generation:
-                return
+                return  # reconnected again, so the next call repeats the checks
             self._generation = generation
         feeds = {_key(workspace): feed for workspace, feed in self.feeds.items()}
         if feeds:
             await self._read(feeds)
 
     async def _read(self, feeds: dict[bytes, WorkspaceFeed]) -> None:
+        """Wait for events on the streams of `feeds`, send them, and pause if that took long."""
         self._watched = frozenset(feed.workspace for feed in feeds.values())
         positions = [feed.ring.position for feed in feeds.values()]
         block_ms = BLOCK_MS if self._client or self.connection.is_cluster else SHORT_BLOCK_MS
@@ -227,11 +241,12 @@ class FeedReader:
         started_s = perf_counter()
         for key, entries in reply or ():
             feed = feeds[key]
-            if len(entries) == BATCH:
+            if len(entries) == BATCH:  # this reader is behind, so unread events may have been trimmed
                 await self._check_gap(feed)
             frames = (Frame(decode_event(position.decode(), fields)) for position, fields in entries)
             feed.publish([frame for frame in frames if frame.id > feed.ring.last])  # a gap may have moved `last`
-        self.is_current, self.read_at_s = True, monotonic()
+        self.is_current = True
+        self.read_at_s = monotonic()
         await asyncio.sleep(0)
         took_s = perf_counter() - started_s
         if took_s > PAUSE_FROM_S:
@@ -260,7 +275,10 @@ class FeedReader:
             middle = (low + high) // 2
             position = frames[middle].position
             is_lost = (await self._own_log.check_position(feed.workspace, position)).has_lost(position)
-            low, high = (low, middle) if is_lost else (middle + 1, high)
+            if is_lost:
+                high = middle
+            else:
+                low = middle + 1
         if low:
             return frames[low - 1].position
         return min(feed.ring.floor_position, check.last or BEGINNING, key=parse_position)
