@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from claudebench.core.patterns.state import FAULT_MAX, MemberState, MemberStatus, SwitchoverPhase
+from claudebench.core.patterns.state import ERROR_MAX, MemberState, MemberStatus, SwitchoverPhase
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError
 from claudebench.retry import ExponentialBackoff
@@ -52,7 +52,10 @@ class ReconcilerTiming:
 
 @dataclass(slots=True)
 class RunningStrategy:
-    """`is_ready` is True between a successful `verify` and the first attempt to stop the strategy."""
+    """A strategy that this process has created for an epoch and has not stopped yet.
+
+    `is_ready` is True between a successful `verify` and the first attempt to stop the strategy.
+    """
 
     name: str
     epoch: int
@@ -65,7 +68,7 @@ class DesiredStateChanged(Exception):
 
 
 class Reconciler:
-    """One component of one workspace in this process.
+    """Runs the desired strategy of one component of one workspace in this process.
 
     `make` creates each strategy for an epoch. `on_ready` is called with True when the last one is ready, and with False
     before it drains or stops. `resume_switchover` takes over a switchover without a coordinator. `mask` removes secrets
@@ -152,13 +155,14 @@ class Reconciler:
     def _poll_delay_s(self) -> float:
         is_steady = self._is_steady and self.is_lease_valid
         delay_s = self._timing.steady_poll_s if is_steady else self._timing.switching_poll_s
-        return min(delay_s, self._timing.lease_ms / 3000)
+        return min(delay_s, self._timing.lease_ms / 3000)  # at least three renewals per lease
 
     @property
     def _is_steady(self) -> bool:
         return self.desired is not None and self.desired.phase is SwitchoverPhase.STEADY
 
     async def _sync(self) -> None:
+        """Renew the membership and read the desired state. During a switchover, offer to take over as coordinator."""
         # The lease counts from before the request, so that it never outlasts the membership in the store.
         requested_s = monotonic()
         lease_ms = self._timing.lease_ms
@@ -168,9 +172,11 @@ class Reconciler:
         self.desired = desired
         self._lease_until_s = requested_s + lease_ms / 1000
         self._renewed.set()
-        if not was_valid or previous is None or (previous.epoch, previous.phase) != (desired.epoch, desired.phase):
+        has_changed = previous is None or (previous.epoch, previous.phase) != (desired.epoch, desired.phase)
+        if has_changed or not was_valid:
             self._changed.set()
-        if not self._is_steady and self._resume_switchover and (self._resuming is None or self._resuming.done()):
+        is_resuming = self._resuming is not None and not self._resuming.done()
+        if not self._is_steady and self._resume_switchover and not is_resuming:
             self._resuming = asyncio.create_task(
                 self._try_to_resume(self._resume_switchover), name=f"lead {self._component}"
             )
@@ -184,7 +190,8 @@ class Reconciler:
     async def _watch_lease(self) -> None:
         """Trigger a reconciliation when the lease expires."""
         while True:
-            if (left_s := self._lease_until_s - monotonic()) > 0:
+            left_s = self._lease_until_s - monotonic()
+            if left_s > 0:
                 await asyncio.sleep(left_s)
                 continue
             self._renewed.clear()
@@ -192,6 +199,7 @@ class Reconciler:
             await self._renewed.wait()
 
     async def _reconcile_loop(self) -> None:
+        """Reconcile after each change. Outside a switchover, also retry a failed strategy with backoff."""
         backoff = ExponentialBackoff(RETRY_FIRST_S, RETRY_MAX_S)
         while True:
             self._changed.clear()
@@ -206,6 +214,7 @@ class Reconciler:
                     await self._changed.wait()
 
     async def _reconcile(self) -> None:
+        """Drain, stop or start the strategy, so that it matches the desired state."""
         desired = self.desired if self.is_lease_valid else None
         if desired is None:
             await self._stop()
@@ -225,6 +234,7 @@ class Reconciler:
             self.wake()
 
     async def _start(self, desired: DesiredState) -> None:
+        """Create, start and verify the desired strategy, and report whether it runs or has failed."""
         self._report_status(MemberStatus(desired.epoch))
         try:
             running = self._running = self._make_strategy(desired)
@@ -236,7 +246,8 @@ class Reconciler:
                 "a strategy failed to start", component=self._component, strategy=desired.strategy, exc_info=error
             )
             await self._stop()
-            message = self._mask(f"{type(error).__name__}: {error}")[:FAULT_MAX].encode(errors="replace").decode()
+            message = self._mask(f"{type(error).__name__}: {error}")[:ERROR_MAX]
+            message = message.encode(errors="replace").decode()  # make it valid as UTF-8
             self._report_status(MemberStatus(desired.epoch, MemberState.FAILED, message))
         else:
             running.is_ready = True
@@ -275,11 +286,14 @@ class Reconciler:
             await asyncio.sleep(STOP_AGAIN_S)
 
     async def _try_to_stop(self) -> bool:
+        """Stop the strategy, and return whether it has stopped. After a timeout, the next call continues to wait."""
         if not self._running:
             return True
         self._running.is_ready = False
         self._on_ready(False)
-        stopping = self._stopping = self._stopping or asyncio.create_task(self._running.strategy.stop())
+        if self._stopping is None:
+            self._stopping = asyncio.create_task(self._running.strategy.stop())
+        stopping = self._stopping
         await asyncio.wait((stopping,), timeout=self._timing.stop_s)
         if not stopping.done():
             _log_unstopped("a strategy takes long to stop", component=self._component)
@@ -299,7 +313,9 @@ class Reconciler:
         try:
             await asyncio.wait((task, change), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             if not task.done():
-                raise DesiredStateChanged if change.done() else TimeoutError(f"it took more than {timeout_s:g} s")
+                if change.done():
+                    raise DesiredStateChanged
+                raise TimeoutError(f"it took more than {timeout_s:g} s")
             if error := _exception_of(task):
                 raise error
         finally:

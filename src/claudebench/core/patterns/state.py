@@ -36,8 +36,8 @@ COMPONENTS: Mapping[str, Pattern] = {
     "scheduler": Pattern.DISTRIBUTED,
 }
 """The components, each with its initial strategy."""
-FAULT_MAX = 500
-MEMBER_MAX_MS = 60_000
+ERROR_MAX = 500  # characters of a stored error message
+MEMBER_MAX_MS = 60_000  # the longest membership lease
 _PROCESS_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}\Z")
 
 MEMBERS_EVERY_S = 1.0
@@ -91,6 +91,8 @@ class DesiredState:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
+    """The state of a member's strategy in an epoch, as the member reports it."""
+
     epoch: int = 0
     state: MemberState = MemberState.STOPPED
     error: str = ""
@@ -157,7 +159,7 @@ class ComponentStore:
                 f"A-Z, a-z, 0-9, '.', '_', '-', and a lease lasts from 1 to {MEMBER_MAX_MS} ms"
             )
         membership = (component, self._default(component), process, lease_ms)
-        report = (status.epoch, status.state, status.error[:FAULT_MAX])
+        report = (status.epoch, status.state, status.error[:ERROR_MAX])
         reply = await self.connection.run(FOLLOW, workspace, self.given_ms(), *membership, *report)
         return _decode_desired_state(reply)
 
@@ -166,13 +168,16 @@ class ComponentStore:
         await self.connection.run(LEAVE, workspace, component, process)
 
     async def show(self, workspace: str, component: str) -> ComponentSnapshot:
+        """Return a component's desired state, coordinator and live members."""
         reply = await self.connection.run(SHOW, workspace, self.given_ms(), component, self._default(component))
         now_ms, leader, term, left_ms = reply[:4]
+        desired = _decode_desired_state(reply[4:11])
+        fields = reply[11:]  # three for each member
         members = [
             Member(process.decode(), until_ms, _decode_member_status(status))
-            for process, until_ms, status in zip(reply[11::3], reply[12::3], reply[13::3], strict=True)
+            for process, until_ms, status in zip(fields[::3], fields[1::3], fields[2::3], strict=True)
         ]
-        return ComponentSnapshot(now_ms, leader.decode(), term, left_ms, _decode_desired_state(reply[4:11]), members)
+        return ComponentSnapshot(now_ms, leader.decode(), term, left_ms, desired, members)
 
     async def step(
         self, script: LuaScript, origin: Origin, lease: RoleLease, desired: DesiredState, *arguments: Argument
@@ -215,7 +220,7 @@ def _decode_member_status(text: bytes) -> MemberStatus:
 
 @dataclass(slots=True)
 class ComponentMembers:
-    """Returns the members of a component, read at most once a second. One of them may have ended since."""
+    """A cached list of a component's members, read at most once a second. A listed member may have ended since."""
 
     components: ComponentStore
     workspace: str

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from claudebench.core.patterns.state import (
     BEGIN,
     COMPLETE,
-    FAULT_MAX,
+    ERROR_MAX,
     GIVE_UP,
     SWITCH,
     UNDO,
@@ -59,7 +59,10 @@ class SwitchoverLimits:
 
 
 class SwitchoverOutcome(NamedTuple):
-    """`reason` explains a rollback. `position` is that of the last event, or '' if it is not known."""
+    """The result of a switchover, which was either completed or rolled back.
+
+    `reason` explains a rollback. `position` is the position of the last event, or '' if it is not known.
+    """
 
     component: str
     former: str
@@ -86,6 +89,8 @@ class ActiveSwitchover:
 
 @dataclass(frozen=True, slots=True)
 class Switchover:
+    """The coordinator that starts or resumes switchovers in this process. `owner` is the name of the process."""
+
     components: ComponentStore
     leases: RoleLeases
     owner: str
@@ -123,9 +128,8 @@ class Switchover:
         lease = await self._try_to_lead(workspace, component)
         if lease is None:
             return None
-        async with self._coordinating(
-            lease, Origin(workspace, given_ms=self.components.given_ms()), component
-        ) as active:
+        origin = Origin(workspace, given_ms=self.components.given_ms())
+        async with self._coordinating(lease, origin, component) as active:
             is_over = (await self._read_state(active)).desired.phase is SwitchoverPhase.STEADY
             return None if is_over else await self._run_to_end(active)
 
@@ -161,13 +165,17 @@ class Switchover:
                 await self.leases.release(lease)
 
     async def _begin(self, active: ActiveSwitchover, desired: DesiredState) -> None:
+        """Take the first step. If its reply is lost, read the state to find out whether it was applied."""
         # Only the first step carries the idempotency key of the call.
         origin = active.origin
         active.origin = replace(active.origin, idempotency=None)
         try:
             step = await self.components.step(BEGIN, origin, active.lease, desired, active.target)
         except (Unavailable, TimedOut) as error:
-            if error.outcome != "unknown" or (await self._read_state(active)).desired.epoch == desired.epoch:
+            if error.outcome != "unknown":
+                raise
+            snapshot = await self._read_state(active)
+            if snapshot.desired.epoch == desired.epoch:  # the step was not applied
                 raise
             return
         if step.epoch != desired.epoch + 1:
@@ -176,6 +184,7 @@ class Switchover:
         active.position = step.position
 
     async def _run_to_end(self, active: ActiveSwitchover) -> SwitchoverOutcome:
+        """Take steps until the component is steady again, and return the outcome."""
         while True:
             snapshot = await self._read_state(active)
             desired = snapshot.desired
@@ -184,12 +193,13 @@ class Switchover:
                     active.component,
                     active.former,
                     active.target,
-                    desired.strategy == active.target,
-                    desired.reason,
-                    desired.epoch,
-                    active.position,
+                    is_completed=desired.strategy == active.target,
+                    reason=desired.reason,
+                    epoch=desired.epoch,
+                    position=active.position,
                 )
-            active.former, active.target = desired.former, desired.target
+            active.former = desired.former
+            active.target = desired.target
             step = self._next_step(active, snapshot)
             if step is None or not await self._try_step(active, desired, *step):
                 await asyncio.sleep(self.limits.tick_s)
@@ -217,10 +227,12 @@ class Switchover:
         """Return the script of the next step and its argument, or None to wait for the members."""
         desired = snapshot.desired
         phase = snapshot.desired.phase
-        if phase is SwitchoverPhase.VERIFYING and (failed := snapshot.failed):
-            return GIVE_UP, f"{failed[0].process} failed: {failed[0].status.error}"[:FAULT_MAX]
+        if phase is SwitchoverPhase.VERIFYING and snapshot.failed:
+            member = snapshot.failed[0]
+            return GIVE_UP, f"{member.process} failed: {member.status.error}"[:ERROR_MAX]
         wanted = MemberState.RUNNING if phase is SwitchoverPhase.VERIFYING else MemberState.STOPPED
-        if not (pending := snapshot.members_not_in(wanted)):
+        pending = snapshot.members_not_in(wanted)
+        if not pending:
             return (NEXT_STEP[phase],)
         phase_s = (snapshot.now_ms - desired.since_ms) / 1000
         is_late = monotonic() > active.until_s
@@ -247,6 +259,7 @@ class Switchover:
         return True
 
     async def _renew_lease(self, active: ActiveSwitchover) -> None:
+        """Renew the coordinator's lease once a third of it has passed. Raise `Stale` if it was lost."""
         if monotonic() < active.renewed_s + self.limits.lease_ms / 3000:
             return
         requested_s = monotonic()
@@ -258,4 +271,5 @@ class Switchover:
 
 def _names(members: Sequence[Member]) -> str:
     more = len(members) - NAMED_MAX
-    return ", ".join(member.process for member in members[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    names = ", ".join(member.process for member in members[:NAMED_MAX])
+    return f"{names} and {more} more" if more > 0 else names

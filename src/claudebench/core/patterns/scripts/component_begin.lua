@@ -8,5 +8,8 @@ local desired = read_desired()
 local refusal = not_at(desired, 'steady')
 if refusal then return refusal end
 if target == desired.strategy then return refuse(CONFLICT, target .. ' is in force already', 'reason', 'in force') end
-desired.phase, desired.target, desired.former, desired.reason = 'draining', target, desired.strategy, ''
+desired.phase = 'draining'
+desired.target = target
+desired.former = desired.strategy
+desired.reason = ''
 return {emit('pattern.switch.started', component, enter_phase(desired, 1)), desired.epoch}

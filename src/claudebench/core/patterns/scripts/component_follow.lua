@@ -3,7 +3,7 @@
 -- flags  allow-oom
 -- uses  component
 -- KEYS  component members statuses
--- ARGV  given_ms component default process lease_ms epoch state fault
+-- ARGV  given_ms component default process lease_ms epoch state error_message
 -- Returns {strategy, epoch, phase, target, former, reason, sinceMs}; fails with LIMIT if there are too many members.
 -- The first member stores the default strategy, so that all members use the same one, even if their versions differ.
 expire_members()
@@ -17,5 +17,5 @@ if count == 0 and desired.epoch == 0 then
   redis.call('HSET', k_component(component), 'strategy', default)
 end
 redis.call('ZADD', k_members(component), now_ms + math.min(lease_ms, MEMBER_MAX_MS), process)
-redis.call('HSET', k_statuses(component), process, epoch .. ' ' .. state .. ' ' .. fault)
+redis.call('HSET', k_statuses(component), process, epoch .. ' ' .. state .. ' ' .. error_message)
 return desired_fields(desired)

@@ -6,10 +6,13 @@
 -- Returns {position, epoch}; fails with STALE for a former coordinator, with CONFLICT if no switchover is running
 -- at this epoch.
 local desired = read_desired()
-local drains = desired.phase == 'draining'
-local refusal = not_at(desired, drains and 'draining' or 'verifying')
+local is_draining = desired.phase == 'draining'
+local refusal = not_at(desired, is_draining and 'draining' or 'verifying')
 if refusal then return refusal end
-desired.phase, desired.reason = drains and 'steady' or 'rolling_back', reason
-local payload = enter_phase(desired, 1)
-return {emit(drains and 'pattern.switch.rolled_back' or 'pattern.switch.rolling_back', component, payload),
-  desired.epoch}
+desired.reason = reason
+if is_draining then -- no member has started the target, so the rollback is complete at once
+  desired.phase = 'steady'
+  return {emit('pattern.switch.rolled_back', component, enter_phase(desired, 1)), desired.epoch}
+end
+desired.phase = 'rolling_back'
+return {emit('pattern.switch.rolling_back', component, enter_phase(desired, 1)), desired.epoch}

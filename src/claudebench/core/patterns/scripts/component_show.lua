@@ -5,14 +5,15 @@
 -- ARGV  given_ms component default
 -- Returns {now, coordinator or '', term, remaining lease in ms, the seven fields of the desired state, and for each
 -- member process, end of the membership in ms and status}.
-local role = redis.call('HMGET', k_role('switch:' .. component), 'owner', 'term', 'untilMs')
-local owner = role[1] or ''
-local left_ms = owner ~= '' and math.max(0, (role[3] or 0) - now_ms) or 0 -- also if the clock has gone back
-local answer = {now_ms, owner, tonumber(role[2] or 0), left_ms}
-for _, field in ipairs(desired_fields(read_desired())) do answer[#answer + 1] = field end
+local owner, term, until_ms = unpack(redis.call('HMGET', k_role('switch:' .. component), 'owner', 'term', 'untilMs'))
+owner = owner or ''
+local left_ms = 0 -- a released lease has no time left, even if the clock has gone back
+if owner ~= '' then left_ms = math.max(0, (until_ms or 0) - now_ms) end
+local reply = {now_ms, owner, tonumber(term or 0), left_ms}
+for _, field in ipairs(desired_fields(read_desired())) do reply[#reply + 1] = field end
 for _, process in ipairs(live_members()) do
-  answer[#answer + 1] = process
-  answer[#answer + 1] = tonumber(redis.call('ZSCORE', k_members(component), process))
-  answer[#answer + 1] = redis.call('HGET', k_statuses(component), process) or '0 stopped '
+  reply[#reply + 1] = process
+  reply[#reply + 1] = tonumber(redis.call('ZSCORE', k_members(component), process))
+  reply[#reply + 1] = redis.call('HGET', k_statuses(component), process) or '0 stopped '
 end
-return answer
+return reply

@@ -8,5 +8,6 @@
 local desired = read_desired()
 local refusal = not_at(desired, 'draining') or not_all(desired, 'stopped')
 if refusal then return refusal end
-desired.phase, desired.strategy = 'verifying', desired.target
+desired.phase = 'verifying'
+desired.strategy = desired.target
 return {emit('pattern.switch.switched', component, enter_phase(desired, 1)), desired.epoch}

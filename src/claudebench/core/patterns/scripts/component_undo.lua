@@ -8,5 +8,6 @@
 local desired = read_desired()
 local refusal = not_at(desired, 'rolling_back') or not_all(desired, 'stopped')
 if refusal then return refusal end
-desired.phase, desired.strategy = 'steady', desired.former
+desired.phase = 'steady'
+desired.strategy = desired.former
 return {emit('pattern.switch.rolled_back', component, enter_phase(desired, 1)), desired.epoch}

@@ -6,13 +6,14 @@
 -- Needs the arguments `component` and `default`. Defines read_desired() -> desired state, desired_fields(desired) ->
 -- list, expire_members() and live_members() -> processes with a valid membership. If the clock was set back,
 -- memberships are shortened.
-local MEMBERS_MAX, MEMBER_MAX_MS = 1000, 60000
+local MEMBERS_MAX = 1000
+local MEMBER_MAX_MS = 60000 -- the longest membership lease
 local function read_desired()
-  local kept = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason',
+  local stored = redis.call('HMGET', k_component(component), 'strategy', 'epoch', 'phase', 'target', 'former', 'reason',
     'sinceMs')
   return {
-    strategy = kept[1] or default, epoch = tonumber(kept[2] or 0), phase = kept[3] or 'steady',
-    target = kept[4] or '', former = kept[5] or '', reason = kept[6] or '', since_ms = tonumber(kept[7] or 0)
+    strategy = stored[1] or default, epoch = tonumber(stored[2] or 0), phase = stored[3] or 'steady',
+    target = stored[4] or '', former = stored[5] or '', reason = stored[6] or '', since_ms = tonumber(stored[7] or 0)
   }
 end
 
@@ -65,7 +66,10 @@ local function enter_phase(desired, increment)
   desired.epoch = desired.epoch + increment
   local payload = cjson.encode({component = component, from = desired.former, to = desired.target,
     epoch = desired.epoch, reason = desired.reason ~= '' and desired.reason or nil})
-  if desired.phase == 'steady' then desired.target, desired.former = '', '' end
+  if desired.phase == 'steady' then
+    desired.target = ''
+    desired.former = ''
+  end
   redis.call('HSET', k_component(component), 'strategy', desired.strategy, 'epoch', desired.epoch,
     'phase', desired.phase, 'target', desired.target, 'former', desired.former, 'reason', desired.reason,
     'sinceMs', now_ms)
