@@ -72,7 +72,7 @@ def ensure_positions(connection: Connection, workspaces: Sequence[str]) -> dict[
 
 
 def check_write(connection: Connection, workspace: str) -> None:
-    """Write a row as it is. That fails if the database is read-only or full."""
+    """Check that the database accepts writes, with an update that changes nothing. It fails if read-only or full."""
     connection.execute(update(POSITION).where(POSITION.c.workspace == workspace).values(gap=POSITION.c.gap))
 
 
@@ -119,9 +119,12 @@ def write_one_by_one(connection: Connection, batch: EventBatch, appliers: Sequen
     """
     _move_position(connection, batch)
     upsert_events(connection, batch.workspace, batch.entries)
-    return sum(
-        not _try_apply(connection, batch.workspace, event, applier) for event in batch.entries for applier in appliers
-    )
+    failures = 0
+    for event in batch.entries:
+        for applier in appliers:
+            if not _try_apply(connection, batch.workspace, event, applier):
+                failures += 1
+    return failures
 
 
 def _try_apply(connection: Connection, workspace: str, event: LogEntry, applier: EventApplier) -> bool:
@@ -143,6 +146,7 @@ def _move_position(connection: Connection, batch: EventBatch) -> None:
 
 
 def _event_row(workspace: str, event: LogEntry) -> tuple[object, ...]:
+    """Return an event's values in the column order of `EVENT_ROWS`. The last column is `lost`."""
     payload = decode_text(event.payload)
     meta = decode_text(event.meta)
     return workspace, event.ms, event.seq, event.type, event.subject, event.actor, event.at_ms, payload, meta, False

@@ -22,6 +22,8 @@ _TYPES = {"TEXT": "text", "BIGINT": "bigint", "INTEGER": "integer", "BOOLEAN": "
 
 
 class BulkStatement:
+    """An SQL statement that takes many rows at once, on SQLite and on PostgreSQL."""
+
     def __init__(self, template: str, columns: Iterable[Column[Any]]) -> None:
         """Create a statement. Each row has its values in the order of `columns`."""
         self._template = template
@@ -36,18 +38,21 @@ class BulkStatement:
         """Execute the statement for all rows, up to 256 at a time, and yield the result of each execution."""
         if connection.dialect.name != "sqlite":
             for start in range(0, len(rows), ROWS_PER_STATEMENT):
-                arrays = tuple(map(list, zip(*rows[start : start + ROWS_PER_STATEMENT], strict=True)))
+                chunk = rows[start : start + ROWS_PER_STATEMENT]
+                arrays = tuple(map(list, zip(*chunk, strict=True)))  # one array for each column
                 yield connection.exec_driver_sql(self._for_postgresql, arrays)
             return
         start = 0
         while remaining := len(rows) - start:
             # Powers of two keep the number of different statements, which the driver caches, small.
-            size = min(ROWS_PER_STATEMENT, 1 << remaining.bit_length() - 1)
+            largest_power_of_two = 1 << (remaining.bit_length() - 1)
+            size = min(ROWS_PER_STATEMENT, largest_power_of_two)
             values = tuple(chain.from_iterable(rows[start : start + size]))
             yield connection.exec_driver_sql(self._for_sqlite(size), values)
             start += size
 
     def _for_sqlite(self, count: int) -> str:
+        """Return the SQLite statement for `count` rows."""
         if count not in self._sqlite_statements:
             placeholders = f"({', '.join('?' * len(self._columns))})"
             names = ", ".join(f"column{number} AS {column.name}" for number, column in enumerate(self._columns, 1))
@@ -57,6 +62,7 @@ class BulkStatement:
 
     @cached_property
     def _for_postgresql(self) -> str:
+        """The PostgreSQL statement, which takes one array parameter for each column."""
         arrays = ", ".join(f"${number}::{_TYPES[str(column.type)]}[]" for number, column in enumerate(self._columns, 1))
         return self._fill_template(f"unnest({arrays}) AS v({', '.join(column.name for column in self._columns)})")
 

@@ -60,7 +60,7 @@ DAMAGED_TEXT = "Could not decode to UTF-8"  # an error of the Python module, wit
 
 # Without an adapter, the driver searches for one at each value, which takes as long as to bind five other values.
 sqlite3.register_adapter(bool, int)
-sqlite3.register_adapter(type(None), dict[None, None]().get)
+sqlite3.register_adapter(type(None), dict[None, None]().get)  # like `lambda _: None`, but without a Python call
 
 
 class WorkerThread:
@@ -92,7 +92,7 @@ class WorkerThread:
                     future.set_result(work())
                 except BaseException as error:  # noqa: BLE001 - the caller of run() receives it
                     future.set_exception(error)
-            del job, work, future
+            del job, work, future  # free their data while the thread waits
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,11 +205,12 @@ class Database:
         self._is_replacing = True
         try:
             await self.disconnect()
-            kept = _rename_database(self.address.file)
+            new_path = _rename_database(self.address.file)
         finally:
             self._is_replacing = False
-        self.is_damaged = self.is_migrated = False
-        return kept
+        self.is_damaged = False
+        self.is_migrated = False
+        return new_path
 
     async def disconnect(self) -> None:
         """Close the connections. The next call opens them again."""
@@ -239,6 +240,8 @@ class Database:
 
 
 class _Backend(Protocol):
+    """One database connection, with the thread that uses it."""
+
     async def run(self, work: Callable[[Connection], T]) -> T: ...
 
     async def disconnect(self) -> None: ...
@@ -248,20 +251,19 @@ class _Backend(Protocol):
 
 def _create_backend(address: DatabaseAddress, name: str, begin: str, timeout_s: float) -> _Backend:
     thread = WorkerThread(name)
-    return (
-        _SqliteBackend(thread, address.file, begin)
-        if address.file
-        else _PostgresBackend(thread, address.url, name, timeout_s)
-    )
+    if address.file:
+        return _SqliteBackend(thread, address.file, begin)
+    return _PostgresBackend(thread, address.url, name, timeout_s)
 
 
 async def _run_in_thread(thread: WorkerThread, work: Callable[[], T]) -> T:
+    """Run a function in a database thread, and translate the driver's errors into ours."""
     try:
         return await thread.run(work)
     except DBAPIError as error:
         message = str(error.orig).partition("\n")[0].partition(" with text ")[0]  # without the undecodable text
-        is_damaged = (getattr(error.orig, "sqlite_errorcode", 0) & 0xFF) in DAMAGED_CODES
-        if is_damaged or message.startswith(DAMAGED_TEXT):
+        primary_code = getattr(error.orig, "sqlite_errorcode", 0) & 0xFF  # the low byte of an extended result code
+        if primary_code in DAMAGED_CODES or message.startswith(DAMAGED_TEXT):
             raise DamagedDatabase(f"the record's database: {message}", reason="record", outcome="not_done") from error
         if is_data_error(error):
             raise RowRejected(message) from error
@@ -278,6 +280,8 @@ def database_unavailable(message: str, **data: Any) -> Unavailable:
 
 
 class _SqliteBackend:
+    """A connection to an SQLite file. `begin` is the mode of its transactions, such as `IMMEDIATE`."""
+
     def __init__(self, thread: WorkerThread, path: Path, begin: str) -> None:
         self._thread = thread
         self._path = path
@@ -320,11 +324,11 @@ class _SqliteBackend:
 
 
 def _rename_database(path: Path) -> Path:
-    kept = path.with_name(f"{path.name}.damaged-{datetime.now(UTC):%Y%m%d-%H%M%S}")
+    new_path = path.with_name(f"{path.name}.damaged-{datetime.now(UTC):%Y%m%d-%H%M%S}")
     for suffix in ("", "-wal", "-shm"):
         with suppress(FileNotFoundError):
-            Path(f"{path}{suffix}").rename(f"{kept}{suffix}")
-    return kept
+            Path(f"{path}{suffix}").rename(f"{new_path}{suffix}")
+    return new_path
 
 
 def _sqlite_engine(path: Path, begin: str) -> Engine:
@@ -370,6 +374,8 @@ def create_database_file(path: Path) -> None:
 
 
 class _PostgresBackend:
+    """A connection to PostgreSQL, whose thread runs its own event loop for asyncpg."""
+
     def __init__(self, thread: WorkerThread, url: str, name: str, timeout_s: float) -> None:
         self._thread = thread
         self._url = url

@@ -37,7 +37,7 @@ class RawLogPage:
     @property
     def entries(self) -> list[LogEntry]:
         """The entries, decoded at each access."""
-        return [parse_entry(*each) for each in self.raw_entries]
+        return [parse_entry(entry_id, fields) for entry_id, fields in self.raw_entries]
 
     @property
     def has_gap(self) -> bool:
@@ -55,13 +55,22 @@ class RawLogPage:
         return not self.raw_entries or parse_position(self.end) >= self.newest
 
     @property
+    def start(self) -> str:
+        """The position of the first entry. The page must not be empty."""
+        entry_id, _ = self.raw_entries[0]
+        return str(entry_id.decode())
+
+    @property
     def end(self) -> str:
         """The position of the last entry. The page must not be empty."""
-        return str(self.raw_entries[-1][0].decode())
+        entry_id, _ = self.raw_entries[-1]
+        return str(entry_id.decode())
 
 
 @dataclass(frozen=True, slots=True)
 class LogReader:
+    """The record's access to the event log in the store."""
+
     connection: Connection
 
     async def read_after(self, workspace: str, after: str, limit: int) -> RawLogPage:
@@ -78,7 +87,8 @@ class LogReader:
                 node.command("HGET", keys + KEYS["evmeta"].tail, "trimmed"),  # the log may have been trimmed since
             )
         # The range includes the entry at `after`, if the log still has it.
-        has_position = bool(raw) and raw[0][0].decode() == after
+        first_id = raw[0][0].decode() if raw else None
+        has_position = first_id == after
         entries = raw[1:] if has_position else raw[:limit]
         is_known = has_position or position in (START, end)
         return RawLogPage(position, parse_position((trimmed or b"").decode()), end, entries, is_known)

@@ -40,11 +40,15 @@ class ProjectionChunk(msgspec.Struct):
 
 
 class EventApplier(Protocol):
+    """A writer of SQL rows that are derived from events."""
+
     def apply(self, connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
         """Apply events in the transaction of `connection`."""
 
 
 class AuditProjection(EventApplier, Protocol):
+    """The writer of the audit table, whose rows form a hash chain."""
+
     async def save_head(self, workspace: str) -> None:
         """Copy the last committed hash of the audit chain to the store."""
 

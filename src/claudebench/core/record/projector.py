@@ -51,8 +51,8 @@ LEASE_RETRY_S = 0.5
 BATCH_EVENTS_MAX = 1_000
 POLL_MIN_S = 0.05
 POLL_MAX_S = 1.0
-LOAD_POLL_S = 0.2
-LOAD_EVENTS = 25  # in one batch; a batch costs as much as this many events
+LOAD_POLL_S = 0.2  # the pause under load, which makes the batches larger
+LOAD_EVENTS = 25  # a batch of this size indicates load; the overhead of a batch equals this many events
 IDLE_POLL_S = 10.0  # so that an idle server reports a database that is down
 RETRY_MIN_S = 0.2
 RETRY_MAX_S = 2.0
@@ -69,7 +69,7 @@ class WorkspaceProgress:
     position: str
     next_read_s: float = 0.0
     pause_s: float = POLL_MIN_S
-    awaited_until_s: float = 0.0
+    awaited_until_s: float = 0.0  # until then, a read is assumed to wait for the record
     behind_since_s: float | None = None
 
     @property
@@ -130,7 +130,7 @@ class Projector:
     @property
     def behind_ms(self) -> int:
         """The lag of the workspace that is furthest behind, as far as this server knows."""
-        return max((each.behind_ms for each in self.progress.values()), default=0)
+        return max((progress.behind_ms for progress in self.progress.values()), default=0)
 
     def problem(self) -> str:
         """Return why the record is incomplete or late, and what to do; or ''."""
@@ -142,7 +142,8 @@ class Projector:
             )
         if self.gaps:
             name = min(self.gaps)
-            until = iso(parse_position(self.gaps[name])[0])
+            until_ms, _ = parse_position(self.gaps[name])
+            until = iso(until_ms)
             return (
                 f"The SQL copy of workspace {name} lacks events up to {until}, which the log no longer has. Run "
                 f"`claudebench data record rebuild --workspace {name}` to copy what the store has."
@@ -158,7 +159,8 @@ class Projector:
         try:
             while True:
                 with suppress(ClaudeBenchError):
-                    if not (self.last_error and self.has_successor()):
+                    should_stand_by = self.last_error and self.has_successor()  # another server may be able to write
+                    if not should_stand_by:
                         self.lease = await self.leases.acquire(NO_WORKSPACE, PROJECTOR_ROLE, self.owner, LEASE_MS)
                     if self.lease:
                         await self._run_as_holder(self.lease)
@@ -171,7 +173,7 @@ class Projector:
                     await self.leases.release(self.lease)
 
     async def follow(self) -> None:
-        """Instead of `run`, for a process that shares the file of another one: only measure the lag."""
+        """Measure the lag until cancelled. A process that shares another one's file calls this instead of `run`."""
         while True:
             await self._monitor(self.database.prepare)
             if self.last_error:
@@ -186,6 +188,7 @@ class Projector:
             Unavailable: the database does not answer.
         """
         target = parse_position(position)
+        target_ms, _ = target
         deadline = monotonic() + timeout_ms / 1000
         hurry_at_s = 0.0
         while (recorded := await self._recorded_position(workspace)) < target:
@@ -193,7 +196,7 @@ class Projector:
                 raise TimedOut(
                     f"the record has not reached position {position}; repeat the request later",
                     position=format_position(recorded),
-                    behindMs=max(0, round(time() * 1000) - target[0]),
+                    behindMs=max(0, round(time() * 1000) - target_ms),
                     reason="position",
                 )
             if monotonic() >= hurry_at_s and workspace in self.known_workspaces():
@@ -238,8 +241,12 @@ class Projector:
         self.lease = await self.leases.acquire(NO_WORKSPACE, PROJECTOR_ROLE, self.owner, LEASE_MS)
         for workspace, position in (await self.database.read(batch.read_all_positions)).items():
             page = await self.log_reader.read_after(workspace, position, 1)
-            if page.is_rolled_back:
-                await (self.recovery.recover_from_rollback if self.lease else self.recovery.testify)(workspace, page)
+            if not page.is_rolled_back:
+                continue
+            if self.lease:
+                await self.recovery.recover_from_rollback(workspace, page)
+            else:
+                await self.recovery.testify(workspace, page)
 
     async def _prepare(self) -> None:
         if self.database.is_damaged:
@@ -249,8 +256,8 @@ class Projector:
 
     async def _replace_database(self) -> None:
         """Set a damaged database file aside, and record everything again that the store still has."""
-        kept = await self.database.set_aside()
-        log.error("the SQL copy is damaged; it is kept, and a new one is built from the store", damaged_file=str(kept))
+        path = await self.database.set_aside()
+        log.error("the SQL copy is damaged; it is kept, and a new one is built from the store", damaged_file=str(path))
         self.identity.id = ""
         self.progress.clear()
         self.unread.update(self.known_workspaces())
@@ -262,13 +269,15 @@ class Projector:
             self.events_before_rebuild = None
 
     async def _run_as_holder(self, lease: RoleLease) -> None:
+        """Write batches until the lease is lost. If writes keep failing, give the role to another server."""
         self.progress.clear()
         self.unread.update(self.known_workspaces())
         renewal = asyncio.create_task(self._renew_lease(lease), name="projector lease")
         try:
             while not renewal.done():
                 await self._run_round()
-                if self.last_error and monotonic() > self.failing_since_s + RELEASE_AFTER_S and self.has_successor():
+                keeps_failing = self.last_error and monotonic() > self.failing_since_s + RELEASE_AFTER_S
+                if keeps_failing and self.has_successor():
                     await self.leases.release(lease)
                     self.on_release()
                     return
@@ -282,7 +291,7 @@ class Projector:
         try:
             await prepare()
             self.gaps = await self.database.read(batch.read_gaps)
-            late = [name for name, each in self.progress.items() if each.behind_since_s is not None]
+            late = [name for name, progress in self.progress.items() if progress.behind_since_s is not None]
             names = self._reachable(dict.fromkeys((*late, *self.workspaces_to_read(), *self.known_workspaces())))
             del names[MONITORED_WORKSPACES_MAX:]
             positions = await self.database.read(partial(batch.read_positions, workspaces=names))
@@ -290,8 +299,11 @@ class Projector:
                 position = positions.get(name, "")
                 progress = self.progress.setdefault(name, WorkspaceProgress(position))
                 page = await self.log_reader.read_after(name, position, 1)
-                if page.raw_entries and position != progress.position:  # under load there are always new events
-                    progress.behind_since_s = monotonic() - (page.newest[0] - parse_position(page.end)[0]) / 1000
+                if page.raw_entries and position != progress.position:
+                    # Under load there are always new events. The record advances, so its lag is their time span.
+                    newest_ms, _ = page.newest
+                    first_unrecorded_ms, _ = parse_position(page.end)
+                    progress.behind_since_s = monotonic() - (newest_ms - first_unrecorded_ms) / 1000
                 progress.position = position
                 progress.set_behind(is_behind=bool(page.raw_entries))
             if self.last_error and names:  # else servers that can only read would pass the role back and forth
@@ -312,7 +324,7 @@ class Projector:
             await self.leases.connection.idle.sleep(LEASE_RENEW_S)
 
     async def _run_round(self) -> None:
-        """Write one batch for every workspace that is due."""
+        """Write one batch for every workspace that is due, then sleep until the next round."""
         try:
             await self._prepare()
             await self._refresh_gaps()
@@ -331,8 +343,10 @@ class Projector:
             log.exception("the projector failed with an unexpected error and will retry")
             await self._handle_error(error)
         due = (self.progress[name].next_read_s for name in self._reachable(self.unread) if name in self.progress)
-        pause_s = min(max(0.0, min(due, default=float("inf")) - monotonic()), POLL_MIN_S)
-        await self.leases.connection.idle.sleep(pause_s, 0.0 if self.unread or self.last_error else IDLE_POLL_S)
+        next_due_s = min(due, default=float("inf"))
+        pause_s = min(max(0.0, next_due_s - monotonic()), POLL_MIN_S)
+        idle_pause_s = 0.0 if self.unread or self.last_error else IDLE_POLL_S
+        await self.leases.connection.idle.sleep(pause_s, idle_pause_s)
 
     def _reachable(self, names: Iterable[str]) -> list[str]:
         """Leave out the workspaces of a shard that is down, whose errors would end each round."""
@@ -340,6 +354,7 @@ class Projector:
         return [name for name in names if not connection.is_cluster or connection.at(name).is_up]
 
     async def _add_workspaces(self, new: list[str]) -> None:
+        """Start tracking workspaces at their recorded positions. Copy their state from the store if it is missing."""
         if new:
             positions = await self.database.write(partial(batch.ensure_positions, workspaces=new))
             for name, (position, gap) in positions.items():
@@ -355,6 +370,7 @@ class Projector:
             self.gaps = await self.database.read(batch.read_gaps)
 
     async def _advance(self, workspace: str, progress: WorkspaceProgress) -> None:
+        """Record a workspace's next page. The workspace stays in `unread` if that fails or more events are left."""
         self.unread.discard(workspace)  # before reading, so that a change during the call is not missed
         try:
             await self._record_page(workspace, progress)
@@ -365,6 +381,7 @@ class Projector:
             self.unread.add(workspace)
 
     async def _record_page(self, workspace: str, progress: WorkspaceProgress) -> None:
+        """Read the next page of the log, write it or recover from lost events, and set the time of the next read."""
         page = await self.log_reader.read_after(workspace, progress.position, BATCH_EVENTS_MAX)
         has_work = bool(page.raw_entries) or not page.is_position_known
         progress.set_behind(is_behind=has_work)
@@ -381,8 +398,9 @@ class Projector:
             await self._save_position(workspace, progress.position)
         progress.set_behind(is_behind=not page.is_last)
         progress.pause_s = POLL_MIN_S if page.raw_entries else min(progress.pause_s * 2, POLL_MAX_S)
-        may_fill = len(page.raw_entries) >= LOAD_EVENTS and progress.awaited_until_s < monotonic()
-        pause_s = LOAD_POLL_S if may_fill else progress.pause_s
+        is_under_load = len(page.raw_entries) >= LOAD_EVENTS
+        may_collect_more = is_under_load and progress.awaited_until_s < monotonic()  # unless a read is waiting
+        pause_s = LOAD_POLL_S if may_collect_more else progress.pause_s
         progress.next_read_s = monotonic() + (pause_s if page.is_last else 0.0)
 
     async def _save_position(self, workspace: str, position: str) -> None:
@@ -397,10 +415,15 @@ class Projector:
             await self.audit_writer.save_head(workspace)
 
     async def _write_page(self, workspace: str, start: str, page: RawLogPage) -> None:
-        elsewhere = None if self.last_error else self.write_elsewhere  # the error may be one of the own connection
-        if elsewhere and await elsewhere(workspace, start, page.raw_entries):
-            return
-        appliers: Sequence[EventApplier] = (*self.projections, *([self.audit_writer] if self.audit_writer else []))
+        """Write a page as one batch, in another process if possible. If it is rejected, write its events one by one."""
+        # After an error, write in this process: only that shows whether its own connection works again.
+        if self.write_elsewhere and not self.last_error:
+            is_written = await self.write_elsewhere(workspace, start, page.raw_entries)
+            if is_written:
+                return
+        appliers: list[EventApplier] = list(self.projections)
+        if self.audit_writer:
+            appliers.append(self.audit_writer)
 
         def create_batch() -> EventBatch:  # in the database thread, which keeps the parsing out of the event loop
             return EventBatch(workspace, start, page.entries)

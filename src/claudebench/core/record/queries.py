@@ -78,12 +78,15 @@ class RecordQueries:
         return await projector.database.read(query)
 
     async def status(self, workspace: str) -> RecordStatus:
+        """Return the position and the lag of a workspace's record, and the server that writes it."""
         projector = self.required_projector
         recorded = await self.read(workspace, partial(batch.find_position, workspace=workspace))
         position, gap = recorded or ("", "")
         page = await projector.log_reader.read_after(workspace, position, 1)
         owner, term, left_ms = await projector.leases.show(NO_WORKSPACE, PROJECTOR_ROLE)
-        unread_ms = parse_position(page.raw_entries[0][0].decode())[0] if page.raw_entries else 0
+        unread_ms = 0  # the time of the oldest event that is not recorded yet
+        if page.raw_entries:
+            unread_ms, _ = parse_position(page.start)
         status = RecordStatus(
             database=str(projector.database.address),
             position=position,

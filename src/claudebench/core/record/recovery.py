@@ -64,6 +64,8 @@ _encode = msgspec.json.Encoder().encode
 
 @dataclass(slots=True)
 class RecordRecovery:
+    """Repairs a workspace's record after a rollback of the store or a gap in the log."""
+
     log_reader: LogReader
     database: Database
     projections: Sequence[Projection]
@@ -74,9 +76,9 @@ class RecordRecovery:
         Raises:
             ClaudeBenchError: the store or the database does not answer. The next attempt detects the rollback again.
         """
-        known = page.after
+        recorded = page.after
         await self.testify(workspace, page)
-        fork = await self._last_common_position(workspace, known)
+        fork = await self._last_common_position(workspace, recorded)
         log.error("the store has lost recorded events", workspace=workspace, after=format_position(fork))
         await self.database.write(partial(self._roll_back, workspace=workspace, fork=fork))
         await self.fill_from_store(workspace)
@@ -128,9 +130,9 @@ class RecordRecovery:
 
         return await self.database.read(read)
 
-    async def _last_common_position(self, workspace: str, known: StreamId) -> StreamId:
+    async def _last_common_position(self, workspace: str, recorded: StreamId) -> StreamId:
         """Return the last position that both the log and the record have."""
-        upto = known
+        upto = recorded
         while positions := await self.log_reader.positions_before(workspace, upto, POSITIONS_PER_READ):
             common = await self.database.read(partial(_newest_recorded, workspace=workspace, positions=positions))
             if common != START:
@@ -139,6 +141,7 @@ class RecordRecovery:
         return START
 
     def _roll_back(self, connection: Connection, workspace: str, fork: StreamId) -> None:
+        """Mark the events after `fork` as lost, remove their derived rows, and move the recorded position back."""
         is_lost = and_(EVENT_ROWS.c.workspace == workspace, _is_after(fork))
         connection.execute(update(EVENT_ROWS).where(is_lost).values(lost=True))
         for projection in self.projections:

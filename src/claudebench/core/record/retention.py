@@ -27,12 +27,15 @@ if TYPE_CHECKING:
 
 CHECK_EVERY_S = 60.0
 ROWS_PER_STEP = 1_000
-AGE_FACTOR = 0.95  # of the age limit, in each step towards the size limit
+AGE_FACTOR = 0.95  # while the file is too large, each step multiplies the age limit by this factor
 
 
 @dataclass(frozen=True, slots=True)
 class RecordRetention:
-    """`bytes_max` applies to SQLite only: the tables of PostgreSQL do not shrink when rows are deleted."""
+    """The background job that keeps the record within its limits of age and size.
+
+    `bytes_max` applies to SQLite only, because PostgreSQL's tables do not shrink when rows are deleted.
+    """
 
     projector: Projector
     days: int
@@ -53,14 +56,19 @@ class RecordRetention:
         age_ms = self.days * DAY_MS
         oldest = await database.read(_read_oldest)
         while oldest:
+            limit = (now_ms - age_ms, 0)  # the age limit as a log position
             for workspace, (first, recorded) in list(oldest.items()):
-                if first > (limit := (now_ms - age_ms, 0)):
+                if first > limit:
                     continue
-                if first <= (upto := min(limit, recorded, await self.projector.log_reader.expirable(workspace))):
+                expirable = await self.projector.log_reader.expirable(workspace)
+                upto = min(limit, recorded, expirable)
+                if first <= upto:
                     await self._expire_workspace(workspace, upto)
-                if upto < limit:  # the store has all that is left
+                if upto < limit:  # the store still has the remaining events, so they must stay
                     del oldest[workspace]
-            if not (age_ms and database.address.file and await database.read(_used_bytes) > self.bytes_max):
+            if not age_ms or not database.address.file:
+                return
+            if await database.read(_used_bytes) <= self.bytes_max:
                 return
             age_ms = int(age_ms * AGE_FACTOR)
 
@@ -80,12 +88,12 @@ async def delete_upto(database: Database, table: Table, workspace: str, upto: St
 
 
 def _delete_batch(connection: Connection, table: Table, workspace: str, upto: StreamId) -> bool:
-    """Return whether more rows may be due."""
+    """Delete a batch of a workspace's oldest rows, up to a position. Return whether more rows may be due."""
     key = (table.c.ms, table.c.seq)
-    is_own = table.c.workspace == workspace
-    last = connection.execute(select(*key).where(is_own).order_by(*key).offset(ROWS_PER_STEP).limit(1)).first()
+    in_workspace = table.c.workspace == workspace
+    last = connection.execute(select(*key).where(in_workspace).order_by(*key).offset(ROWS_PER_STEP).limit(1)).first()
     end = min(upto, (last.ms, last.seq)) if last else upto
-    connection.execute(delete(table).where(is_own, tuple_(*key) <= end))
+    connection.execute(delete(table).where(in_workspace, tuple_(*key) <= end))
     return end < upto
 
 

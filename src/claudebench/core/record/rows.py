@@ -16,6 +16,8 @@ _FIELDS = [b"type", b"subject", b"actor", b"at", b"payload", b"meta"]
 
 
 class LogEntry(msgspec.Struct, frozen=True, gc=False):
+    """An event as the log stores it. `ms` and `seq` are its position; `payload` and `meta` are undecoded JSON."""
+
     ms: int
     seq: int
     type: str
@@ -36,6 +38,7 @@ class LogEntry(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse_entry(id_: bytes, fields: Sequence[bytes]) -> LogEntry:
+    """Decode a stream entry, whose `fields` alternate between names and values."""
     ms, _, seq = id_.partition(b"-")
     if fields[:12:2] == _FIELDS:  # the usual order, without building a dict
         type_, subject, actor, at, payload, meta = fields[1:12:2]

@@ -34,7 +34,7 @@ _INSERT_ID = text("INSERT INTO store (one, id) VALUES (1, :id) ON CONFLICT DO NO
 class StoreIdentity:
     """The ids of a store and its record.
 
-    `may_adopt` lets a store without an id take that of the record. This is safe for a file in the store's own data
+    `may_adopt` lets a store without an id take the record's id. This is safe for a file in the store's own data
     directory.
     """
 
@@ -44,7 +44,7 @@ class StoreIdentity:
     id: str = ""
 
     async def check(self) -> None:
-        """Compare the ids, once.
+        """Check that the store and the record have the same id, and set missing ids. Later calls do nothing.
 
         Raises:
             IncompatibleStore: the record belongs, or may belong, to another store.
@@ -52,22 +52,25 @@ class StoreIdentity:
         """
         if self.id:
             return
-        recorded = await self.database.read(_recorded_id)
-        own = await self._read_or_set_id(recorded if self.may_adopt else "")
-        if recorded and own != recorded:
-            raise IncompatibleStore(_wrong_store_message(own) if own else _empty_store_message())
-        offered = own or await self._read_or_set_id(secrets.token_hex(8))
-        self.id = recorded or await self.database.write(lambda sql: _save_id(sql, offered))
-        if self.id != offered:
-            raise IncompatibleStore(_wrong_store_message(offered))
+        record_id = await self.database.read(_recorded_id)
+        store_id = await self._read_or_set_id(record_id if self.may_adopt else "")
+        if record_id and store_id != record_id:
+            raise IncompatibleStore(_wrong_store_message(store_id) if store_id else _empty_store_message())
+        if not store_id:
+            store_id = await self._read_or_set_id(secrets.token_hex(8))
+        if not record_id:
+            record_id = await self.database.write(lambda sql: _save_id(sql, store_id))
+        self.id = record_id
+        if record_id != store_id:  # a server of another store saved its id first
+            raise IncompatibleStore(_wrong_store_message(store_id))
 
     async def restore(self) -> None:
         """Set the id of a store that has restarted empty."""
         await self._read_or_set_id(self.id)
 
     async def _read_or_set_id(self, offered: str) -> str:
-        found: bytes = await self.store.run(IDENTITY, NO_WORKSPACE, offered)
-        return found.decode()
+        store_id: bytes = await self.store.run(IDENTITY, NO_WORKSPACE, offered)
+        return store_id.decode()
 
 
 def _recorded_id(sql: Sql) -> str:
@@ -80,9 +83,9 @@ def _save_id(sql: Sql, offered: str) -> str:
     return _recorded_id(sql)
 
 
-def _wrong_store_message(own: str) -> str:
+def _wrong_store_message(store_id: str) -> str:
     return (
-        f"the database is the record of another store, not of this one ({own}); "
+        f"the database is the record of another store, not of this one ({store_id}); "
         "choose another database with --database-url, or none"
     )
 

@@ -36,8 +36,8 @@ LOG_SECTION = "events"  # the section before those of the projections
 EVENT_POSITION = re.compile(r"(\d{1,16}-\d{1,16})?")
 TASK_NUMBER = re.compile(r"\d{0,14}")
 PAGE_SIZE = 500
-ATTEMPTS_MAX = 5
-WAIT_MS = 10_000
+ATTEMPTS_MAX = 5  # to compare a chunk whose rows keep changing
+WAIT_MS = 10_000  # for the record to catch up
 COLUMNS = ("type", "subject", "actor", "at_ms", "payload", "meta")
 
 
@@ -53,7 +53,7 @@ class RecordStep(msgspec.Struct, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class RecordVerifier:
-    """Runs the steps. A step is named `section:start`; '' is the first one."""
+    """Verifies or rebuilds the record one step at a time. A step is named `section:start`; '' is the first one."""
 
     projector: Projector
 
@@ -65,7 +65,7 @@ class RecordVerifier:
         return section in names and TASK_NUMBER.fullmatch(start) is not None
 
     async def verify(self, workspace: str, step: str) -> RecordStep:
-        """Compare a page or chunk.
+        """Compare one page of the log, or one chunk of a projection, with the record.
 
         Raises:
             TimedOut: the record did not catch up with the data to compare.
@@ -107,23 +107,27 @@ class RecordVerifier:
     async def _read_page(self, workspace: str, after: str) -> RawLogPage:
         page = await self.projector.log_reader.read_after(workspace, after, PAGE_SIZE)
         if page.raw_entries:
-            await self.projector.wait_for(workspace, page.raw_entries[-1][0].decode(), WAIT_MS)
+            await self.projector.wait_for(workspace, page.end, WAIT_MS)
         return page
 
     def _log_step(self, page: RawLogPage, differences: list[RecordDifference]) -> RecordStep:
+        """Return the result for a page of the log. After the last page, the cursor names the first projection."""
         count = len(page.raw_entries)
         if page.is_last:
             next_step = f"{self.projector.projections[0].name}:"
             return RecordStep(LOG_SECTION, 1.0, count, differences, next_step)
-        share = min(1.0, parse_position(page.end)[0] / max(page.newest[0], 1))
+        end_ms, _ = parse_position(page.end)
+        newest_ms, _ = page.newest
+        share = min(1.0, end_ms / max(newest_ms, 1))
         return RecordStep(LOG_SECTION, share, count, differences, f"{LOG_SECTION}:{page.end}")
 
     def _projection_step(
         self, projection: Projection, chunk: ProjectionChunk, differences: list[RecordDifference]
     ) -> RecordStep:
+        """Return the result for a chunk. The cursor names the next chunk, or else the next projection, if any."""
         share = int(chunk.next) / max(chunk.last, 1) if chunk.next else 1.0
         step = RecordStep(projection.name, min(1.0, share), len(chunk.rows), differences)
-        names = [each.name for each in self.projector.projections]
+        names = [section.name for section in self.projector.projections]
         remaining = names[names.index(projection.name) + 1 :]
         if chunk.next:
             step.next_cursor = f"{projection.name}:{chunk.next}"
@@ -142,11 +146,14 @@ def _split_step(step: str) -> tuple[str, str]:
 
 def _page_condition(page: RawLogPage) -> Any:
     """Return the SQL condition for the recorded events in the range of a page."""
-    first = parse_position(page.raw_entries[0][0].decode())
-    after = page.after if page.after != START and page.is_position_known else (first[0], first[1] - 1)
-    last = parse_position(page.raw_entries[-1][0].decode())
-    is_after = or_(EVENT_ROWS.c.ms > after[0], and_(EVENT_ROWS.c.ms == after[0], EVENT_ROWS.c.seq > after[1]))
-    is_upto = or_(EVENT_ROWS.c.ms < last[0], and_(EVENT_ROWS.c.ms == last[0], EVENT_ROWS.c.seq <= last[1]))
+    if page.after != START and page.is_position_known:
+        after_ms, after_seq = page.after
+    else:  # earlier events may have been trimmed from the log, so begin just before the first entry
+        after_ms, first_seq = parse_position(page.start)
+        after_seq = first_seq - 1
+    last_ms, last_seq = parse_position(page.end)
+    is_after = or_(EVENT_ROWS.c.ms > after_ms, and_(EVENT_ROWS.c.ms == after_ms, EVENT_ROWS.c.seq > after_seq))
+    is_upto = or_(EVENT_ROWS.c.ms < last_ms, and_(EVENT_ROWS.c.ms == last_ms, EVENT_ROWS.c.seq <= last_seq))
     return and_(is_after, is_upto, EVENT_ROWS.c.lost.is_(False))
 
 

@@ -5,4 +5,5 @@
 -- KEYS  evmeta
 -- ARGV  given_ms
 -- Returns the last position that was trimmed from the log, or '' for a day after a jump of the clock.
-return may_expire() and redis.call('HGET', k_evmeta, 'trimmed') or ''
+if not may_expire() then return '' end
+return redis.call('HGET', k_evmeta, 'trimmed') or ''

@@ -4,10 +4,13 @@
 -- ARGV  after limit
 -- Returns {trimmed, id of the newest entry, count}. '' is the start. Entries cost several times as much when they pass
 -- through Lua, so they are measured only if the log has more than 1 MiB in payloads above 4 KiB.
-local BYTES_MAX, CHUNK = 1048576, 64
-local kept = redis.call('HMGET', k_evmeta, 'trimmed', 'largeBytes')
-local count = tonumber(kept[2] or 0) > BYTES_MAX and 0 or tonumber(limit)
-local bytes, from = 0, after == '' and '-' or after
+local BYTES_MAX = 1048576
+local CHUNK = 64 -- entries in one read
+local trimmed, large_bytes = unpack(redis.call('HMGET', k_evmeta, 'trimmed', 'largeBytes'))
+local must_measure = tonumber(large_bytes or 0) > BYTES_MAX
+local count = must_measure and 0 or tonumber(limit)
+local bytes = 0
+local from = after == '' and '-' or after
 while count < tonumber(limit) and bytes < BYTES_MAX do
   local chunk = redis.call('XRANGE', k_ev, from, '+', 'COUNT', math.min(CHUNK, limit - count))
   for _, entry in ipairs(chunk) do
@@ -18,4 +21,4 @@ while count < tonumber(limit) and bytes < BYTES_MAX do
   from = '(' .. chunk[#chunk][1]
 end
 local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
-return {kept[1] or '', newest and newest[1] or '', count}
+return {trimmed or '', newest and newest[1] or '', count}

@@ -1,4 +1,4 @@
-"""Add the person, the machine and the address to the audit. Existing rows keep their signatures."""
+"""Add the member, the machine and the address to the audit. Existing rows keep their signatures."""
 
 from alembic import op
 from sqlalchemy import Column, Text
