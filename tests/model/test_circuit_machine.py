@@ -161,12 +161,12 @@ FAULTY = [LateReportsCount, ProbesHaveNoLimit, HungProbesKeepTheirPlace, OpenTim
 
 # The script of each bug ("" for all that have the text), the text that it replaces, and the new text.
 BUGS = {
-    "late reports count": ("", "tonumber(generation) < c.since", "false"),
-    "probes have no limit": ("", "c.successes + running >= tonumber(probes)", "false"),
+    "late reports count": ("", "tonumber(generation) < circuit.since", "false"),
+    "probes have no limit": ("", "circuit.successes + running >= tonumber(probes)", "false"),
     "hung probes keep their place": ("", "if until_ms <= time_ms then", "if false then"),
-    "open time is ignored": ("", "if c.state == 'open' then", "if false then"),
+    "open time is ignored": ("", "if circuit.state == 'open' then", "if false then"),
     "the clock goes back": ("", "if set_back_ms > 0 then", "if false then"),
-    "a success does not reset failures": ("", "  c.failures = 0\n", ""),
+    "a success does not reset failures": ("", "  circuit.failures = 0\n  announce", "  announce"),
 }
 
 

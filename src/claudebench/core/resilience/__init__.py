@@ -1,1 +1,1 @@
-"""Rate limits, circuit breakers, time-outs and caches, declared on each command."""
+"""Rate limits, circuit breakers, timeouts and caches, declared on each command."""

@@ -55,6 +55,8 @@ class OwnChanges:
 
 
 class _StoredResult(NamedTuple):
+    """A cached result, with the data that decides whether it is still current."""
+
     workspace: str
     value: Any
     size: int
@@ -128,8 +130,10 @@ class ResultCache:
             ClaudeBenchError: the call has failed for another reason, or there is no result of the last `stale_s`.
         """
         stored = self._results.get(self._key(call)) if call.cache_key is not None else None
-        age_s = self._clock() - stored.begin_s if stored else 0.0
-        if stored is None or age_s > self.policy.stale_s or error.data.get("reason") not in {"circuit", "store"}:
+        if stored is None or error.data.get("reason") not in {"circuit", "store"}:
+            raise error
+        age_s = self._clock() - stored.begin_s
+        if age_s > self.policy.stale_s:
             raise error
         call.is_reused = True
         call.age_ms = max(1, ceil(age_s * 1000))
@@ -144,6 +148,7 @@ class ResultCache:
         return self._events is None or self._events.find(stored.workspace) == stored.version
 
     def _is_outdated(self, execution: _Execution, workspace: str) -> bool:
+        """Return whether a matching event may have arrived since a running query began."""
         return self._events is not None and execution.version not in {None, self._events.find(workspace)}
 
     async def _execute(
@@ -153,6 +158,7 @@ class ResultCache:
         function: Callable[[], Awaitable[Any]],
         deadline: CallDeadline | None,
     ) -> Any:
+        """Run the function, pass its result or error to the equal calls that wait, and cache the result."""
         execution = self._executions[key] = _Execution(self._own_changes.count)
         begin_s = self._clock()
         if self._timer is None:
@@ -163,7 +169,7 @@ class ResultCache:
             value = await (deadline.run(function) if deadline else function())
         except Exception as error:
             execution.ended.set_exception(error)
-            execution.ended.exception()  # perhaps nobody else waits for it
+            execution.ended.exception()  # marks it as retrieved; otherwise asyncio logs it if no other call waits
             raise
         except BaseException:
             execution.ended.cancel()
@@ -171,7 +177,8 @@ class ResultCache:
         else:
             execution.ended.set_result(value)
             if self._executions.get(key) is execution:  # else a later one has a newer result
-                size = self._size_of(value) + getsizeof(key[-1])
+                _, _, cache_key = key
+                size = self._size_of(value) + getsizeof(cache_key)
                 self._store(key, _StoredResult(workspace, value, size, begin_s, execution.change, execution.version))
             return value
         finally:
@@ -181,10 +188,12 @@ class ResultCache:
     async def _follow_events(
         self, events: EventVersions, execution: _Execution, workspace: str, function: Callable[[], Awaitable[Any]]
     ) -> Any:
+        """Record the workspace's event version in `execution`, then run the function."""
         execution.version = await events.follow(workspace)
         return await function()
 
     def _store(self, key: tuple[Hashable, ...], stored: _StoredResult) -> None:
+        """Cache a result, and evict the oldest ones while the cache is too large."""
         self._remove(key)
         if stored.size > BYTES_MAX:
             return
@@ -211,6 +220,7 @@ class ResultCache:
             self._remove(key)
         if self._events:
             current = {stored.workspace for stored in self._results.values() if self._is_current(stored)}
-            self._events.keep(current | {str(key[0]) for key in self._executions})
+            executing = {str(workspace) for workspace, _, _ in self._executions}
+            self._events.keep(current | executing)
         if self._results or self._executions:
             self._start_timer()

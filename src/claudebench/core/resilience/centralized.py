@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
     WaitingCall = tuple[Sequence[Quota], asyncio.Future[bool]]
 
-CALLS_MAX = 500
+CALLS_MAX = 500  # in one message
 MESSAGE_MAX = 4_000_000  # bytes; more than CALLS_MAX calls with the longest keys need
 _log_invalid = ThrottledLog.to_log("warning")
 
@@ -62,8 +62,8 @@ SAVE = LuaScript(__package__, "limit_save")
 
 OWNER = LuaScript(__package__, "limit_owner")
 SCRIPTS = (OWNER, READ, SAVE)
-WAITING_MAX = 10_000
-NUMBER_BITS = 52
+WAITING_MAX = 10_000  # calls of one process that wait for a decision
+NUMBER_BITS = 52  # of a random request number, which must fit into `Count`
 
 
 class QuotaRequest(msgspec.Struct, tag="request", array_like=True, forbid_unknown_fields=True, frozen=True):
@@ -75,7 +75,7 @@ class QuotaRequest(msgspec.Struct, tag="request", array_like=True, forbid_unknow
 
 
 class QuotaRefusal(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True):
-    """The call with the index `call` is refused: its quota `name` has no further call for `wait_s` seconds."""
+    """The refusal of the call with the index `call`: its quota `name` is used up for `wait_s` seconds."""
 
     call: Count
     name: Key
@@ -115,7 +115,10 @@ class QuotaOwner:
         self._limiter = RateLimiter()
 
     async def decide(self, request: QuotaRequest) -> QuotaReply | None:
-        """Decide about calls; return None if another process has become the owner. Others receive the reply, too."""
+        """Admit or refuse each call of a request. Return None if another process has become the owner.
+
+        If the request came from another process, the reply is also published to that process.
+        """
         await self._read({name for quotas in request.calls for name, _, _ in quotas})
         now_s = self._clock()
         refusals = list[QuotaRefusal]()
@@ -138,14 +141,18 @@ class QuotaOwner:
             connection = self._dependencies.connection
             given_ms = self._dependencies.given_ms()
             left_ms = await connection.run(READ, self._workspace, given_ms, *missing)
-            for name, each_ms in zip(missing, left_ms, strict=True):
-                full_at_s.setdefault(name, self._clock() + each_ms / 1000)
+            for name, full_in_ms in zip(missing, left_ms, strict=True):
+                full_at_s.setdefault(name, self._clock() + full_in_ms / 1000)
 
     async def _save(self, receiver: str, reply: QuotaReply, changed: Iterable[str], now_s: float) -> bool:
         """Save buckets and publish the reply, unless another process has become the owner."""
         full_at_s = self._limiter.full_at_s
-        buckets = [text for name in changed for text in (name, f"{(full_at_s.get(name, now_s) - now_s) * 1000:.3f}")]
-        published = ("", b"") if receiver == self._dependencies.process else (receiver, encode(reply))
+        buckets: list[str] = []
+        for name in changed:
+            full_in_ms = (full_at_s.get(name, now_s) - now_s) * 1000
+            buckets += (name, f"{full_in_ms:.3f}")
+        is_own_request = receiver == self._dependencies.process
+        published = ("", b"") if is_own_request else (receiver, encode(reply))
         arguments: tuple[Argument, ...] = (self._dependencies.given_ms(), self.name, *published, *buckets)
         return bool(await self._dependencies.connection.run(SAVE, self._workspace, *arguments))
 
@@ -164,7 +171,7 @@ class CentralizedStrategy:
         self._circuits = SharedCircuits(dependencies, scope)
         self._deadline = CallDeadline(self._timeouts.admission_s, TimeoutError, self._connection.running.now_s)
         self._own_role: QuotaOwner | None = None  # if this process is the owner
-        self._owner = ""  # its name, as far as this process knows
+        self._owner = ""  # the owner's name, `PROCESS NUMBER`, as far as this process knows
         self._calls: list[WaitingCall] = []
         self._replies: dict[int, asyncio.Future[QuotaReply]] = {}  # by the number of the request
         self._sending: asyncio.Task[None] | None = None
@@ -186,7 +193,10 @@ class CentralizedStrategy:
 
     async def drain(self) -> None:
         """Wait for the decisions about calls that have begun."""
-        if tasks := {*self._answering, *((self._sending,) if self._sending else ())}:
+        tasks = set(self._answering)
+        if self._sending:
+            tasks.add(self._sending)
+        if tasks:
             await asyncio.wait(tasks)
 
     async def stop(self) -> None:
@@ -197,8 +207,10 @@ class CentralizedStrategy:
 
     async def admit(self, demand: Demand) -> Permit:
         """Admit a call; see `ResilienceStrategy`."""
-        if demand.quotas and not await self._take_from_owner(demand.quotas):
-            self._scope.local.limiter.take(demand.quotas, self._scope.local.clock())
+        if demand.quotas:
+            is_decided = await self._take_from_owner(demand.quotas)
+            if not is_decided:  # the store does not reply, so count the call in memory
+                self._scope.local.limiter.take(demand.quotas, self._scope.local.clock())
         return self._circuits.find_permit(demand) or await self._circuits.admit(demand)
 
     def report(self, permit: Permit, result: CallResult) -> None:
@@ -231,9 +243,10 @@ class CentralizedStrategy:
             self._calls = self._calls[CALLS_MAX:]
             reply = None
             try:
-                reply = await self._deadline.run(partial(self._request, tuple(tuple(quotas) for quotas, _ in calls)))
+                call_quotas = tuple(tuple(quotas) for quotas, _ in calls)
+                reply = await self._deadline.run(partial(self._request, call_quotas))
             except (ClaudeBenchError, TimeoutError):
-                # Calls that came later need not wait for as long again.
+                # If the store is down, release the later calls too, so that they do not wait for another timeout.
                 if self._connection.is_silent(self._timeouts.quota_owner_s):
                     calls = [*calls, *self._calls]
                     self._calls = []
@@ -241,6 +254,7 @@ class CentralizedStrategy:
                 _settle(calls, reply)
 
     async def _request(self, calls: tuple[tuple[Quota, ...], ...]) -> QuotaReply:
+        """Return the owner's decision about calls. If the owner does not reply in time, replace it and try again."""
         request = QuotaRequest(self._process, secrets.randbits(NUMBER_BITS), calls)
         received: asyncio.Future[QuotaReply] = asyncio.get_running_loop().create_future()
         self._replies[request.number] = received
@@ -251,7 +265,7 @@ class CentralizedStrategy:
                 await asyncio.wait((received,), timeout=self._timeouts.quota_owner_s)
                 if not received.done():
                     await self._find_owner(silent=self._owner)
-                if received.done():  # a late reply arrives before that of the store
+                if received.done():  # a late reply may have arrived during `_find_owner`
                     return await received
         finally:
             del self._replies[request.number]
@@ -269,8 +283,9 @@ class CentralizedStrategy:
                 await self._find_owner(silent=self._owner)
 
     async def _find_owner(self, silent: str = "") -> None:
-        """Read the owner from the store. Become it if there is none, or if it is still `silent`, who did not reply."""
-        name = f"{self._process} {secrets.randbits(NUMBER_BITS)}"  # another one each time: late decisions do not apply
+        """Read the owner from the store. Take over if there is none, or if it is the unresponsive owner `silent`."""
+        # The name is new each time, so the store rejects late decisions from an earlier time as the owner.
+        name = f"{self._process} {secrets.randbits(NUMBER_BITS)}"
         self._owner = (await self._connection.run(OWNER, self._scope.workspace, name, silent)).decode()
         if self._owner == name:
             self._own_role = QuotaOwner(self._dependencies, self._scope.workspace, name, self._scope.local.clock)
@@ -279,12 +294,14 @@ class CentralizedStrategy:
 
     def _send(self, request: QuotaRequest) -> asyncio.Future[int]:
         """Send a request to the owner, and return how many processes receive it."""
-        return self._connection.command("PUBLISH", self._channel_of(self._owner.split()[0]), encode(request))
+        owner_process = self._owner.split()[0]
+        return self._connection.command("PUBLISH", self._channel_of(owner_process), encode(request))
 
     def _receive(self, data: bytes) -> None:
         message = decode(data)
         if isinstance(message, QuotaReply):
-            if (received := self._replies.get(message.number)) and not received.done():
+            received = self._replies.get(message.number)
+            if received and not received.done():
                 received.set_result(message)
         elif message and message.process != self._process:
             task = asyncio.create_task(self._answer(message), name="decide about calls")
@@ -292,6 +309,7 @@ class CentralizedStrategy:
             task.add_done_callback(self._answering.discard)
 
     async def _answer(self, request: QuotaRequest) -> None:
+        """Decide about another process's request, or forward it if this process is no longer the owner."""
         with suppress(ClaudeBenchError, TimeoutError):
             async with asyncio.timeout(self._timeouts.admission_s):
                 if not self._own_role:
@@ -303,7 +321,7 @@ class CentralizedStrategy:
 
 
 def _settle(calls: Sequence[WaitingCall], reply: QuotaReply | None) -> None:
-    """Let calls continue: admitted, refused, or without a decision."""
+    """Resolve each waiting call: with True if admitted, `RateLimited` if refused, or False if there is no reply."""
     refusals = {refusal.call: refusal for refusal in reply.refusals} if reply else {}
     for index, (_, decision) in enumerate(calls):
         if decision.done():  # its caller has gone

@@ -74,9 +74,12 @@ class CircuitState(StrEnum):
 class Circuit:
     """The state of one circuit.
 
-    `since` is the number of its last change of state. `openings` counts how often it opened without being closed for
-    STABLE_S, which is until `stable_at_s`. `granted` counts its probes. `until_s` is the time at which it becomes
-    half-open.
+    Attributes:
+        since: the number of its last change of state.
+        openings: how often it has opened without staying closed for `STABLE_S` in between.
+        until_s: the time at which an open circuit becomes half-open.
+        stable_at_s: the time at which it will have been closed for `STABLE_S`.
+        granted: the number of probes that it has admitted since it became half-open.
     """
 
     state: CircuitState = CircuitState.CLOSED
@@ -98,8 +101,8 @@ class Circuit:
 class Circuits:
     """The circuits that are not closed or have had failures. All others are closed.
 
-    `changes` is the number of the last change. Times are seconds of one clock. `outdated_since_s` is 0 for a current
-    copy of those in the store.
+    `changes` is the number of the last change. Times are seconds of one clock. For a copy of the store's circuits,
+    `outdated_since_s` is the time at which it became outdated, or 0 while it is current.
     """
 
     known: dict[str, Circuit] = field(default_factory=dict)
@@ -120,21 +123,25 @@ class Circuits:
             return Permit(name, breaker, self.changes, is_local=True)
         if circuit.state is CircuitState.OPEN:
             self._enter(circuit, CircuitState.HALF_OPEN)
+        # The circuit is half-open. Forget expired probes, and admit this call as a probe if another one is needed.
         circuit.probes = {number: until_s for number, until_s in circuit.probes.items() if until_s > now_s}
         if circuit.successes + len(circuit.probes) >= breaker.probes:
-            raise circuit_open(name, min([PROBING_RETRY_S, *(until_s - now_s for until_s in circuit.probes.values())]))
+            probe_waits_s = [until_s - now_s for until_s in circuit.probes.values()]
+            raise circuit_open(name, min([PROBING_RETRY_S, *probe_waits_s]))
         circuit.granted += 1
         circuit.probes[circuit.granted] = now_s + breaker.probe_s
         return Permit(name, breaker, self.changes, circuit.granted, is_local=True)
 
     def refuse_open(self, name: str, breaker: Breaker, now_s: float) -> None:
         """Raise Unavailable if the circuit or one that it depends on is open."""
-        for each in (*breaker.depends_on, name):
-            if (circuit := self.known.get(each)) and (wait_s := circuit.left_s(now_s)):
-                raise circuit_open(name, wait_s, each)
+        for required in (*breaker.depends_on, name):
+            circuit = self.known.get(required)
+            wait_s = circuit.left_s(now_s) if circuit else 0.0
+            if wait_s:
+                raise circuit_open(name, wait_s, required)
 
     def report(self, permit: Permit, result: CallResult, now_s: float) -> None:
-        """Record how a call ended."""
+        """Record how a call ended. Enough failures open its circuit, and enough successful probes close it."""
         breaker = permit.breaker
         circuit = self.known.get(permit.circuit)
         if breaker is None or (circuit is None and result is not CallResult.FAILURE):
@@ -142,21 +149,33 @@ class Circuits:
         if circuit is None:
             circuit = self._add(permit.circuit)
         if permit.generation < circuit.since or circuit.state is CircuitState.OPEN:
-            return
-        is_probe = circuit.state is CircuitState.HALF_OPEN
-        if is_probe and circuit.probes.pop(permit.probe, 0.0) <= now_s:
-            return
-        if result is CallResult.FAILURE:
+            return  # the circuit has changed its state since the call was admitted
+        if circuit.state is CircuitState.HALF_OPEN:
+            self._report_probe(circuit, permit, breaker, result, now_s)
+        elif result is CallResult.SUCCESS:
+            circuit.failures = 0
+        elif result is CallResult.FAILURE:
             circuit.failures += 1
-            if is_probe or circuit.failures >= breaker.failures:
-                if not is_probe and now_s >= circuit.stable_at_s:
+            if circuit.failures >= breaker.failures:
+                if now_s >= circuit.stable_at_s:
                     circuit.openings = 0
                 circuit.openings += 1
                 self.open(permit.circuit, next_open_s(breaker, circuit.openings), now_s)
+
+    def _report_probe(
+        self, circuit: Circuit, permit: Permit, breaker: Breaker, result: CallResult, now_s: float
+    ) -> None:
+        """Record how a probe of a half-open circuit ended. An expired probe is ignored."""
+        deadline_s = circuit.probes.pop(permit.probe, 0.0)
+        if deadline_s <= now_s:
+            return
+        if result is CallResult.FAILURE:
+            circuit.openings += 1
+            self.open(permit.circuit, next_open_s(breaker, circuit.openings), now_s)
         elif result is CallResult.SUCCESS:
             circuit.failures = 0
-            circuit.successes += is_probe
-            if is_probe and circuit.successes >= breaker.probes:
+            circuit.successes += 1
+            if circuit.successes >= breaker.probes:
                 circuit.stable_at_s = now_s + STABLE_S
                 self._enter(circuit, CircuitState.CLOSED)
 
@@ -183,14 +202,17 @@ class Circuits:
 
     def _enter(self, circuit: Circuit, state: CircuitState) -> None:
         self.changes += 1
-        circuit.state, circuit.since = state, self.changes
-        circuit.failures = circuit.successes = circuit.granted = 0
+        circuit.state = state
+        circuit.since = self.changes
+        circuit.failures = 0
+        circuit.successes = 0
+        circuit.granted = 0
         circuit.probes.clear()
 
     def _add(self, name: str) -> Circuit:
         if len(self.known) >= CIRCUITS_MAX:  # names can come from callers: forget half of them, closed ones first
-            by_use = sorted(self.known, key=lambda name: self.known[name].state is not CircuitState.CLOSED)
-            self.known = {each: self.known[each] for each in by_use[CIRCUITS_MAX // 2 :]}
+            closed_first = sorted(self.known, key=lambda name: self.known[name].state is not CircuitState.CLOSED)
+            self.known = {key: self.known[key] for key in closed_first[CIRCUITS_MAX // 2 :]}
         circuit = self.known[name] = Circuit()
         return circuit
 

@@ -23,6 +23,7 @@ REPORT = LuaScript(__package__, "circuit_report", is_confirmed=False)
 CHANGE = LuaScript(__package__, "circuit_change")
 LIST = LuaScript(__package__, "circuit_list")
 SCRIPTS = (ADMIT, REPORT, CHANGE, LIST)
+STATUS_FIELDS = 7  # values for each circuit in the reply of `circuit_list`
 
 
 class CircuitOpened(EventPayload):
@@ -44,7 +45,10 @@ class CircuitHalfOpened(EventPayload):
 
 
 class CircuitClosed(EventPayload):
-    """`reason` is `probes` if all probes succeeded, `operator`, or `unused` if the circuit was deleted to make room."""
+    """A circuit admits all calls again.
+
+    `reason` is `probes` if all probes succeeded, `operator`, or `unused` if the circuit was deleted to make room.
+    """
 
     name: str
     reason: str
@@ -60,7 +64,7 @@ EVENTS = (
 class CircuitStatus(NamedTuple):
     """A circuit that is open, half-open or has failures.
 
-    `left_ms` is the time for which it stays open, and `reason` that of the last event `circuit.opened`.
+    `left_ms` is the time for which it stays open. `reason` comes from its last `circuit.opened` event.
     """
 
     name: str
@@ -82,7 +86,7 @@ class StoredCircuits(NamedTuple):
 class Admission(NamedTuple):
     """The decision about a call. If it is refused, `wait_ms` is above 0 and `cause` is the open circuit, in UTF-8.
 
-    `change` is the number of the last change, and `probe` that of the probe or 0.
+    `change` is the number of the last change. `probe` is the probe's number, or 0 if the call is no probe.
     """
 
     change: int
@@ -117,7 +121,7 @@ class CircuitStore:
     async def list(self, workspace: str) -> StoredCircuits:
         """Return all circuits that are not closed or have failures."""
         change, *fields = await self.connection.run(LIST, workspace, self.given_ms())
-        rows = (fields[start : start + 7] for start in range(0, len(fields), 7))
+        rows = (fields[start : start + STATUS_FIELDS] for start in range(0, len(fields), STATUS_FIELDS))
         return StoredCircuits(change, [_decode_status(*row) for row in rows])
 
     def _origin(self, workspace: str) -> Origin:

@@ -17,6 +17,8 @@ T = TypeVar("T")
 
 
 class _RunningCall:
+    """A call under a deadline. Its counters tell the deadline's cancellations of the task from all others."""
+
     __slots__ = ("cancels", "cancels_before", "deadline_s", "task")
 
     def __init__(self, task: asyncio.Task[object], deadline_s: float) -> None:
@@ -45,8 +47,8 @@ class CallDeadline:
     async def run(self, function: Callable[[], Awaitable[T]]) -> T:
         """Await a function, and cancel it when the time is over.
 
-        A function that continues is cancelled again each time the same time has passed. Its result is returned even if
-        it is late. Any error after a cancellation is replaced by that of `make_error`.
+        A function that ignores the cancellation is cancelled again every `timeout_s`. Its result is returned even if
+        it is late. Any error after a cancellation is replaced by the error from `make_error`.
         """
         # Without the argument, `current_task` takes longer than the rest of this function.
         task = asyncio.current_task(self._loop) if self._loop else None
@@ -81,6 +83,7 @@ class CallDeadline:
             if call.deadline_s > now_s:
                 self._timer = asyncio.get_running_loop().call_later(call.deadline_s - now_s, self.expire)
                 return
+            # Move the call to the end with a new deadline, in case it ignores this cancellation.
             del self._running[call]
             call.deadline_s = now_s + self.timeout_s
             self._running[call] = None

@@ -67,7 +67,11 @@ class ProcessState:
         if enforcers is None:
             enforcers = WeakKeyDictionary()
             with _lock:
-                open_loops = {each: known for each, known in self.loops.items() if not each.is_closed()}
+                open_loops = {
+                    other_loop: other_enforcers
+                    for other_loop, other_enforcers in self.loops.items()
+                    if not other_loop.is_closed()
+                }
                 self.loops = {**open_loops, loop: enforcers}
         enforcer = enforcers.get(function)
         if enforcer is None:
@@ -251,8 +255,9 @@ def _extend(function: AsyncFunction, policy: Policy) -> FunctionResilience:
     inner = getattr(function, "resilience", None)
     if not isinstance(inner, FunctionResilience) or inner.wrapper is not function:
         return FunctionResilience(function, policy)
-    parts: dict[str, Any] = {"rate": inner.policy.rates + policy.rates or None}
-    for name in {each.name for each in fields(Policy)} - {"rate"}:
+    rates = inner.policy.rates + policy.rates
+    parts: dict[str, Any] = {"rate": rates or None}
+    for name in {policy_field.name for policy_field in fields(Policy)} - {"rate"}:
         declared = [part for part in (getattr(inner.policy, name), getattr(policy, name)) if part is not None]
         if len(declared) > 1:
             raise TypeError(f"{inner.name} has two decorators that set {name}; remove one of them")
@@ -267,5 +272,5 @@ def _with_call_keys(policy: Policy) -> Policy:
         return key if isinstance(key, str) else lambda args, kwargs: key(*args, **kwargs)
 
     rates = tuple(replace(rate, key=adapt(rate.key)) for rate in policy.rates)
-    breaker = policy.breaker and replace(policy.breaker, key=adapt(policy.breaker.key))
+    breaker = replace(policy.breaker, key=adapt(policy.breaker.key)) if policy.breaker else None
     return replace(policy, rate=rates, breaker=breaker)

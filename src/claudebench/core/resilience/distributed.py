@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 
 T = TypeVar("T")
-NOTHING = encode_demand(Demand((), "", None))
+NOTHING = encode_demand(Demand((), "", None))  # a demand that the store always admits
 
 
 class DistributedStrategy:
@@ -79,7 +79,7 @@ class DistributedStrategy:
             return permit  # a call inside a command, whose first script may be that of this call
         begins_with_script = self.begins_with_script.get(demand.command)  # None at the first call
         encoded = encode_demand(demand, is_probe=permit.probe > 0)
-        if not begins_with_script:
+        if not begins_with_script:  # decide now, in a separate store call
             try:
                 await self.store.decide(demand, encoded)
             except BaseException:
@@ -87,6 +87,7 @@ class DistributedStrategy:
                 raise
             if begins_with_script is False or not demand.command:
                 return permit
+            # The command's first call is admitted. An empty check finds out whether it begins with a script.
             encoded = NOTHING
         return permit._replace(pending=ScriptDecision(self, demand, encoded))
 
@@ -120,11 +121,13 @@ class ScriptDecision:
         if check.reply and not check.reply.done():
             await asyncio.wait((check.reply,), timeout=self.strategy.dependencies.timeouts.admission_s)
         await self._complete(check)
+        # Once a call has not begun with a script, all later calls of the command are checked before they run.
         has_begun_with_script = check.reply is not None and check.is_sequential
         strategy.begins_with_script[command] = has_begun_with_script and strategy.begins_with_script.get(command, True)
         return result
 
     async def _complete(self, check: ScriptCheck) -> None:
+        """Raise the refusal if the script refused the call. If the call ran no script, decide in the store now."""
         try:
             if check.reply is None and self.encoded is not NOTHING:
                 await self.strategy.store.decide(self.demand, self.encoded)

@@ -49,16 +49,19 @@ CALLER_ERRORS = (
 )  # fmt: skip
 """Unexpected exceptions that depend on the arguments of a call, so that one caller cannot open a circuit for all."""
 
-CALLERS_MAX, DEMANDS_MAX = 100, 500  # of one command
-REASONS = frozenset({"concurrency", "rate", "loop", "circuit", "timeout"})
+CALLERS_MAX = 100  # refused callers that are counted for one command
+DEMANDS_MAX = 500  # cached demands of one command
+REASONS = frozenset({"concurrency", "rate", "loop", "circuit", "timeout"})  # errors that count as refusals
 
 RETRY_SOON_MS = 100
 STORE = "store"  # the circuit that stands for the connection to the store
-SUCCESS, IGNORED = CallResult.SUCCESS, CallResult.IGNORED  # looking up a member of an enum takes time
+# Aliases for the hot path, because looking up a member of an enum takes time.
+SUCCESS = CallResult.SUCCESS
+IGNORED = CallResult.IGNORED
 
 
 class CallDemands:
-    """The demands of the calls of one command.
+    """Computes and caches the quotas and the circuit that the calls of one command need.
 
     `overrides` replaces the rate limits of the policy in some workspaces. With `decides_first`, a strategy must admit
     or refuse a call before the command runs.
@@ -75,16 +78,20 @@ class CallDemands:
     def find(self, call: PolicyCall) -> Demand:
         """Return the quotas and the circuit of a call."""
         rates = self.overrides.get(call.workspace, self._rates) if call.is_limited else ()
-        known = self._known.get(call.caller)
-        if known and known[0] is rates:
-            return known[1]
+        cached = self._known.get(call.caller)
+        if cached:
+            cached_rates, demand = cached
+            if cached_rates is rates:
+                return demand
         quotas = tuple([self._make_quota(rate, call) for rate in rates])
         breaker = self._breaker
         circuit = ""
         if breaker:
-            circuit = (breaker.key(*call.arguments) if callable(breaker.key) else breaker.key) or self._name
+            key = breaker.key(*call.arguments) if callable(breaker.key) else breaker.key
+            circuit = key or self._name
         demand = Demand(quotas, _shorten(circuit), breaker, self._command)
-        if not any(part and callable(part.key) for part in (*rates, breaker)):  # else it depends on the arguments
+        depends_on_arguments = any(part and callable(part.key) for part in (*rates, breaker))
+        if not depends_on_arguments:
             if len(self._known) >= DEMANDS_MAX:
                 self._known.clear()
             self._known[call.caller] = rates, demand
@@ -96,13 +103,15 @@ class CallDemands:
             for quota in self.find(call).quotas:
                 if quota.name == error.data.get("limit"):
                     interval_ms = quota.interval_s * 1000
-                    error.data |= {"burst": quota.burst, "intervalMs": round(interval_ms) or round(interval_ms, 6)}
+                    rounded_ms = round(interval_ms) or round(interval_ms, 6)  # a short interval must not become 0
+                    error.data |= {"burst": quota.burst, "intervalMs": rounded_ms}
 
     def _make_quota(self, rate: RateLimit, call: PolicyCall) -> Quota:
         # Only equal limits share their calls, so the name includes the limit. Refused callers can read it, too.
         return Quota(_shorten(f"{self._find_key(rate, call)} ({_describe(rate)})"), rate.interval_s, rate.burst)
 
     def _find_key(self, rate: RateLimit, call: PolicyCall) -> str:
+        """Return the name under which a rate limit counts a call. Calls with the same name are counted together."""
         if callable(rate.key):
             return f"{self._name} for {rate.key(*call.arguments)}"
         match rate.key:
@@ -124,7 +133,8 @@ def _shorten(key: str) -> str:
     """Limit the length of a key. Different keys stay different."""
     if len(key) <= KEY_MAX:
         return key
-    return f"{key[: KEY_MAX - 2 * HASH_BYTES]}{blake2b(key.encode(), digest_size=HASH_BYTES).hexdigest()}"
+    digest = blake2b(key.encode(), digest_size=HASH_BYTES).hexdigest()
+    return key[: KEY_MAX - 2 * HASH_BYTES] + digest
 
 
 def classify(error: BaseException) -> CallResult:
@@ -211,7 +221,9 @@ class PolicyEnforcer:
         self.policy = policy
         self.running = 0
         self.refusals = RefusalCounter()
-        self.cache = cache or (ResultCache(policy.cache, clock) if policy.cache else None)
+        self.cache = cache
+        if cache is None and policy.cache:
+            self.cache = ResultCache(policy.cache, clock)
         self.demands = CallDemands(name, policy, decides_first=self.cache is not None)  # equal calls share a result
         self.deadline = CallDeadline(policy.timeout_s, self._time_out, clock) if policy.timeout_s else None
         self._find_strategy = find_strategy

@@ -19,7 +19,7 @@ UNKNOWN = 0
 
 
 class _FollowedWorkspace:
-    """`version` changes with each matching event and with each gap in the events."""
+    """A workspace whose events are followed. `version` changes with each matching event and each gap in the events."""
 
     listener: FeedListener
 
@@ -63,6 +63,6 @@ class EventVersions:
         return followed.version if followed and self._tailer.is_current(workspace) else UNKNOWN
 
     def keep(self, workspaces: Container[str]) -> None:
-        """Stop following all other workspaces."""
-        for workspace in [each for each in self._followed if each not in workspaces]:
+        """Stop following every workspace that is not in `workspaces`."""
+        for workspace in [name for name in self._followed if name not in workspaces]:
             self._followed.pop(workspace).listener.leave()

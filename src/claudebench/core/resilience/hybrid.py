@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 LEASE = LuaScript(__package__, "limit_lease")
 SCRIPTS = (LEASE,)
 REPLY_WITHIN_S = 0.5  # if the store does not reply for so long, the memory of this process decides
-QUOTAS_MIN = 2_000
+QUOTAS_MIN = 2_000  # below this number, unused quotas are not forgotten
 QUOTAS_MAX = 10_000
 
 
@@ -75,9 +75,10 @@ class HybridStrategy:
         """Admit a call; see `ResilienceStrategy`."""
         quotas = demand.quotas
         now_s = self._clock()
-        first = self.quotas.get(quotas[0]) if len(quotas) == 1 else None
-        if quotas and not (first and first.take_free(now_s)):  # nearly all calls need no more than this
-            if first or all(map(can_be_leased, quotas)):
+        single = self.quotas.get(quotas[0]) if len(quotas) == 1 else None
+        is_counted = single is not None and single.take_free(now_s)  # nearly all calls fit into the free share
+        if quotas and not is_counted:
+            if single or all(map(can_be_leased, quotas)):
                 leased = [self.quotas.get(quota) or self._add(quota, now_s) for quota in quotas]
                 if not self._take(leased, now_s):
                     await self._lease_and_take(leased)
@@ -89,24 +90,33 @@ class HybridStrategy:
         """Report how a call ended; see `ResilienceStrategy`."""
         self._circuits.report(permit, result)
 
-    def _take(self, leased: list[LeasedQuota], now_s: float) -> bool:
-        """Take one call of each quota. Take nothing and return False if one of them has no calls on this server."""
-        for each in leased:
-            if not each.has_call(now_s):
+    def _take(self, quotas: list[LeasedQuota], now_s: float) -> bool:
+        """Take one call of leased quota. Take nothing and return False if one of them has no calls on this server."""
+        for leased in quotas:
+            if not leased.has_call(now_s):
                 return False
-        for each in leased:
-            if each.take(now_s) and self._connection.is_up:
-                self._request(each)
+        for leased in quotas:
+            should_lease_more = leased.take(now_s)
+            if should_lease_more and self._connection.is_up:
+                self._request(leased)
         return True
 
-    async def _lease_and_take(self, leased: list[LeasedQuota]) -> None:
-        while not self._take(leased, now_s := self._clock()):
-            missing = next(each for each in leased if not each.has_call(now_s))
+    async def _lease_and_take(self, quotas: list[LeasedQuota]) -> None:
+        """Take one call of each quota, leasing more as needed. If the store does not reply, count in memory.
+
+        Raises:
+            RateLimited: a quota is used up.
+        """
+        while True:
+            now_s = self._clock()
+            if self._take(quotas, now_s):
+                return
+            missing = next(leased for leased in quotas if not leased.has_call(now_s))
             if wait_s := missing.wait_s(now_s):
                 raise rate_limited(missing.quota.name, wait_s)
             if not await self._wait_for_lease(missing):
                 local = self._scope.local
-                local.limiter.take([each.quota for each in leased], local.clock())
+                local.limiter.take([leased.quota for leased in quotas], local.clock())
                 return
 
     async def _wait_for_lease(self, leased: LeasedQuota) -> bool:
@@ -127,7 +137,7 @@ class HybridStrategy:
         leased.request = asyncio.create_task(self._lease(leased), name="lease calls")
 
     async def _lease(self, leased: LeasedQuota) -> None:
-        """Lease calls until none is waiting any more."""
+        """Lease calls from the store until no caller is waiting for this quota."""
         quota = leased.quota
         limit = (quota.name, f"{quota.interval_s * 1000:.6f}", quota.burst)
         try:
@@ -153,8 +163,8 @@ class HybridStrategy:
 
     def _forget(self, now_s: float) -> None:
         """Forget unused quotas, and keep at most half of `QUOTAS_MAX`: those that were used most."""
-        used = [each for each in self.quotas.values() if each.is_used(now_s)]
-        used.sort(key=lambda each: each.full_at_s)
+        used = [leased for leased in self.quotas.values() if leased.is_used(now_s)]
+        used.sort(key=lambda leased: leased.full_at_s)
         self.quotas.clear()
-        self.quotas.update({each.quota: each for each in used[-QUOTAS_MAX // 2 :]})
+        self.quotas.update({leased.quota: leased for leased in used[-QUOTAS_MAX // 2 :]})
         self._forget_at = max(QUOTAS_MIN, 2 * len(self.quotas))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.resilience.strategy import Quota
 
-OWN_SHARE = 0.05
+OWN_SHARE = 0.05  # the part of a limit that one server can admit without the store
 BURST_MIN = 40
 REFILL_MAX_S = 120.0
 TURN_S = 0.1  # servers take turns of about this length with a used-up quota
@@ -41,12 +41,12 @@ class LeasedQuota:
 
     def __init__(self, quota: Quota) -> None:
         self.quota = quota
-        own = int(quota.burst * OWN_SHARE)
-        free = ceil(own / 2)
+        local_calls = int(quota.burst * OWN_SHARE)
+        free_calls = ceil(local_calls / 2)
         self.free_interval_s = quota.interval_s / OWN_SHARE
-        self.free_span_s = free * self.free_interval_s + TOLERANCE_S
+        self.free_span_s = free_calls * self.free_interval_s + TOLERANCE_S
         self.full_at_s = 0.0  # when the free share is complete again
-        self.held_max = own - free
+        self.held_max = local_calls - free_calls  # the most leased calls that this server may hold
         self.turn_calls = min(self.held_max, int(TURN_S / quota.interval_s))
         self.calls = 0  # leased and not used yet
         self.next_calls = 0  # leased for the next turn, which begins at `next_at_s`
@@ -56,6 +56,7 @@ class LeasedQuota:
 
     def take_free(self, now_s: float) -> bool:
         """Take a call of the free share, or return False if it is used up."""
+        # A token bucket (GCRA): each call delays the time at which the bucket is full again by one interval.
         full_at_s = max(self.full_at_s, now_s) + self.free_interval_s
         if full_at_s - now_s > self.free_span_s:
             return False
@@ -63,9 +64,9 @@ class LeasedQuota:
         return True
 
     def has_call(self, now_s: float) -> bool:
-        """Return whether a call can be taken now."""
+        """Return whether a call can be taken now. If the next turn has begun, first make its calls available."""
         if self.next_calls and now_s >= self.next_at_s:
-            self.calls = self.calls + self.next_calls
+            self.calls += self.next_calls
             self.next_calls = 0
         has_free = max(self.full_at_s, now_s) + self.free_interval_s - now_s <= self.free_span_s
         return has_free or self.calls > 0
@@ -75,22 +76,25 @@ class LeasedQuota:
         if self.take_free(now_s):
             return False
         self.calls -= 1
-        return self.calls < self.held_max // 2 and now_s >= self.next_at_s and self.request is None
+        is_running_low = self.calls < self.held_max // 2
+        return is_running_low and now_s >= self.next_at_s and self.request is None
 
     def wanted(self) -> tuple[int, int]:
-        """Return the arguments `wanted` and `next_calls` of the script `limit_lease`."""
+        """Return how many calls to lease now, and how many to reserve for the next turn if the quota is used up."""
         room = self.held_max - self.calls
         # Not all waiting calls at once, so that servers that start together get equal shares.
-        return room + min(len(self.waiters), self.held_max), min(room, self.turn_calls)
+        wanted_now = room + min(len(self.waiters), self.held_max)
+        return wanted_now, min(room, self.turn_calls)
 
     def add(self, calls: int, wait_s: float, now_s: float) -> None:
         """Add leased calls that can be used after `wait_s`. Wake the waiting calls that are now admitted or refused."""
         if wait_s:
             self.next_calls = calls
             self.next_at_s = now_s + wait_s
+            self.wake(len(self.waiters))
         else:
             self.calls += calls
-        self.wake(len(self.waiters) if wait_s else self.calls)
+            self.wake(self.calls)
 
     def wake(self, count: int, *, is_leased: bool = True) -> None:
         """Wake the first waiting calls."""
@@ -106,5 +110,5 @@ class LeasedQuota:
         return max(0.0, min(free_s, self.next_at_s - now_s))
 
     def is_used(self, now_s: float) -> bool:
-        """Return whether recent calls still count."""
+        """Return whether this state must be kept, because recent calls still count or a lease request is running."""
         return self.full_at_s > now_s or self.next_at_s > now_s or self.request is not None

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from claudebench.core.resilience.strategy import Demand, Quota
 
 KEYS_MAX = 100_000
-TOLERANCE_S = 1e-9
+TOLERANCE_S = 1e-9  # for floating-point rounding
 
 
 @dataclass(slots=True)
@@ -35,18 +35,22 @@ class RateLimiter:
         Raises:
             RateLimited: a quota is used up. Nothing was taken.
         """
-        taken: list[float] = []
+        # Each call delays the time at which a bucket is full again by one interval. A call is refused if that time
+        # would be more than `burst` intervals away. All quotas are checked before any is changed.
+        new_full_at_s: list[float] = []
         for name, interval_s, burst in quotas:
             full_at_s = max(self.full_at_s.get(name, now_s), now_s) + interval_s
-            if (wait_s := full_at_s - now_s - burst * interval_s) > TOLERANCE_S:
+            wait_s = full_at_s - now_s - burst * interval_s
+            if wait_s > TOLERANCE_S:
                 raise rate_limited(name, wait_s)
-            taken.append(full_at_s)
-        for quota, full_at_s in zip(quotas, taken, strict=True):
+            new_full_at_s.append(full_at_s)
+        for quota, full_at_s in zip(quotas, new_full_at_s, strict=True):
             self.full_at_s[quota.name] = full_at_s
         if len(self.full_at_s) > KEYS_MAX:
             self._forget(now_s)
 
     def _forget(self, now_s: float) -> None:
+        """Forget the full buckets, and keep at most half of `KEYS_MAX`: those that take longest to refill."""
         used = sorted(((at_s, name) for name, at_s in self.full_at_s.items() if at_s > now_s), reverse=True)
         self.full_at_s = {name: at_s for at_s, name in used[: KEYS_MAX // 2]}
 
@@ -60,7 +64,7 @@ def rate_limited(name: str, wait_s: float) -> RateLimited:
 
 @dataclass(slots=True)
 class LocalStrategy:
-    """Decides in memory. `clock` returns seconds; tests replace it."""
+    """The strategy that keeps limits and circuits in this process only. `clock` returns seconds; tests replace it."""
 
     clock: Callable[[], float] = monotonic
     limiter: RateLimiter = field(default_factory=RateLimiter)

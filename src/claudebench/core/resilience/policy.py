@@ -23,8 +23,9 @@ CallKey = Callable[..., str]
 def _check_types(part: object, **types: tuple[type, ...]) -> None:
     """Refuse a field of another type when a policy is declared, not at the first call."""
     for name, expected in types.items():
-        if not isinstance(value := getattr(part, name), expected):
-            names = " or ".join(each.__name__ for each in expected)
+        value = getattr(part, name)
+        if not isinstance(value, expected):
+            names = " or ".join(allowed.__name__ for allowed in expected)
             raise TypeError(f"{name} of a {type(part).__name__} must be {names}, not {value!r}")
 
 
@@ -56,9 +57,11 @@ class RateLimit:
     @property
     def rate(self) -> str:
         """The rate as a text, such as `100/m` or `5/10s`."""
-        unit, unit_s = next((each for each in UNITS_S.items() if self.per_s % each[1] == 0), ("s", 1))
-        count = self.per_s / unit_s
-        return f"{self.calls}/{'' if count == 1 else f'{count:g}'}{unit}"
+        whole_units = (unit for unit, unit_s in UNITS_S.items() if self.per_s % unit_s == 0)
+        unit = next(whole_units, "s")  # the largest one
+        count = self.per_s / UNITS_S[unit]
+        period = unit if count == 1 else f"{count:g}{unit}"
+        return f"{self.calls}/{period}"
 
     @property
     def interval_s(self) -> float:
@@ -180,7 +183,9 @@ class Policy:
     @property
     def rates(self) -> tuple[RateLimit, ...]:
         """All rate limits."""
-        return self.rate if isinstance(self.rate, tuple) else (self.rate,) if self.rate else ()
+        if isinstance(self.rate, tuple):
+            return self.rate
+        return (self.rate,) if self.rate else ()
 
 
 UNLIMITED = Policy(rate=None, breaker=None, timeout_s=None)

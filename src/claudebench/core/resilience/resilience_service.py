@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 COMPONENT = "resilience"
 
 WORKSPACES_MAX = 1_000
-CHECKS_KEPT = 6  # for a minute without calls; then the free share of each quota is complete again
+CHECKS_KEPT = 6  # idle checks (a minute) before a workspace is forgotten; its free shares have refilled by then
 _log_limit = ThrottledLog.to_log("warning")
 _log_failure = ThrottledLog.to_log("error")
 
@@ -55,12 +55,13 @@ STRATEGIES: Mapping[Pattern, Callable[[ResilienceDependencies, ResilienceScope],
 
 
 class ActiveWorkspace:
-    """`strategy` is the one in use. Until the one that the store names is ready, this is `StoreDecision`.
+    """A workspace with recent calls, and the resilience strategy that this process runs for it.
 
-    `idle_checks` counts how often in a row there were no calls since the previous check.
+    `strategy` is the one in use. It is a `StoreDecision` until the desired strategy is ready. `idle_checks` counts the
+    consecutive checks that found no calls.
     """
 
-    __slots__ = ("_interim", "_last", "has_calls", "idle_checks", "name", "scope", "strategy", "task")
+    __slots__ = ("_interim", "_newest", "has_calls", "idle_checks", "name", "scope", "strategy", "task")
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -70,7 +71,7 @@ class ActiveWorkspace:
         self.has_calls = True
         self.idle_checks = 0
         self.task: asyncio.Task[None] | None = None
-        self._last: ResilienceStrategy = self.scope.local
+        self._newest: ResilienceStrategy = self.scope.local
 
     def start(
         self,
@@ -93,11 +94,13 @@ class ActiveWorkspace:
         self.task = asyncio.create_task(reconciler.run(), name=f"resilience of {self.name}", context=Context())
 
     def _make(self, dependencies: ResilienceDependencies, pattern: Pattern, _epoch: int) -> Strategy:
-        self._last = strategy = STRATEGIES[pattern](dependencies, self.scope)
+        """Create a strategy for the reconciler. Calls use it only after `_set_ready`."""
+        strategy = STRATEGIES[pattern](dependencies, self.scope)
+        self._newest = strategy
         return strategy
 
     def _set_ready(self, is_ready: bool) -> None:  # noqa: FBT001 - called by the reconciler
-        self.strategy = self._last if is_ready else self._interim
+        self.strategy = self._newest if is_ready else self._interim
 
 
 @dataclass(slots=True)
@@ -142,6 +145,7 @@ class ResilienceService:
         return self.enforcers[name]
 
     def _name_circuit(self, command: str, find_key: CallKey, *arguments: Any) -> str:
+        """Return the circuit name that `find_key` computes for a call, with a prefix if that name is reserved."""
         # A name can come from a caller, who must not open the circuit of another command with it.
         key = find_key(*arguments)
         return f"{command} {key}" if key in self.enforcers or key == STORE else key
@@ -200,8 +204,10 @@ class ResilienceService:
                 active.task.add_done_callback(partial(self._on_stopped, active))
 
     def _on_stopped(self, active: ActiveWorkspace, task: asyncio.Task[None]) -> None:
+        """Log the error of a reconciler that failed, or restart it if calls arrived while it was stopping."""
         active.task = None
-        if not task.cancelled() and (error := task.exception()):
+        error = None if task.cancelled() else task.exception()
+        if error:
             active.has_calls = False
             _log_failure(
                 "the resilience strategy failed, and restarts with the next call", workspace=active.name, exc_info=error

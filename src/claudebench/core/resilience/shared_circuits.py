@@ -41,6 +41,8 @@ SUCCESS = CallResult.SUCCESS  # looking up a member of an enum takes time
 
 
 class CircuitChange(NamedTuple):
+    """The message that the store publishes when a circuit changes. `number` increases by one with each change."""
+
     number: int
     name: str
     state: CircuitState
@@ -52,7 +54,10 @@ _decode_change = msgspec.msgpack.Decoder(CircuitChange).decode
 
 
 class CircuitCopy:
-    """The circuits in `scope.local` are kept equal, so that decisions without the store begin with this state."""
+    """This process's copy of a workspace's circuits, updated by the changes that the store publishes.
+
+    It also updates the circuits in `scope.local`, so that decisions without the store begin with the last known state.
+    """
 
     def __init__(
         self, pubsub: PubSub, store: CircuitStore, scope: ResilienceScope, on_change: Callable[[], None]
@@ -69,7 +74,8 @@ class CircuitCopy:
         self._expiry: asyncio.TimerHandle | None = None  # when the expected change should have arrived
         self._loading: asyncio.Task[None] | None = None
         self._waiting: deque[CircuitChange] | None = None  # to be applied after loading; None at other times
-        self._is_outdated = self._is_stopped = False
+        self._is_outdated = False
+        self._is_stopped = False
 
     async def start(self) -> None:
         """Subscribe to changes and load the circuits.
@@ -116,6 +122,7 @@ class CircuitCopy:
             self._waiting.append(change)
 
     def _apply(self, change: CircuitChange) -> None:
+        """Apply the next change in sequence. Ignore an old one, and reload all circuits if a change was missed."""
         if change.number == self.circuits.changes + 1:
             self._set(change)
             self._on_change()
@@ -128,6 +135,7 @@ class CircuitCopy:
             circuits.replace(change.number, change.name, change.state, change.failures, until_s)
 
     def _reload(self) -> None:
+        """Mark the copy as outdated, and start loading the circuits in the background."""
         self._is_outdated = True
         self.circuits.outdated_since_s = self.circuits.outdated_since_s or monotonic()
         if (self._loading is None or self._loading.done()) and not self._is_stopped:
@@ -143,12 +151,15 @@ class CircuitCopy:
             await backoff.wait()
 
     async def _load(self) -> None:
-        self._is_outdated, self._waiting = False, deque(maxlen=WAITING_MAX)
+        """Replace the copy with the store's circuits, then apply the changes that arrived meanwhile."""
+        self._is_outdated = False
+        self._waiting = deque(maxlen=WAITING_MAX)
         try:
             number, circuits = await self._store.list(self._workspace)
-            self.circuits, self._local.circuits = Circuits(changes=number), Circuits(changes=number)
-            for each in circuits:
-                self._set(CircuitChange(number, each.name, each.state, each.failures, each.left_ms))
+            self.circuits = Circuits(changes=number)
+            self._local.circuits = Circuits(changes=number)
+            for circuit in circuits:
+                self._set(CircuitChange(number, circuit.name, circuit.state, circuit.failures, circuit.left_ms))
             self._expected = number
             self.is_store_available = True
             self._on_change()
@@ -161,6 +172,8 @@ class CircuitCopy:
 
 
 class SharedCircuits:
+    """A workspace's circuit breakers, shared through the store. Most calls are decided from this process's copy."""
+
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
         self._store = CircuitStore(dependencies.connection, dependencies.given_ms)
         self._timeouts = dependencies.timeouts
@@ -199,8 +212,10 @@ class SharedCircuits:
         """
         name = demand.circuit
         breaker = demand.breaker
-        if (permit := self.find_permit(demand)) or breaker is None:
-            return permit or NO_CIRCUIT
+        if permit := self.find_permit(demand):
+            return permit
+        if breaker is None:
+            return NO_CIRCUIT
         if self._copy.is_store_available:
             self._copy.circuits.refuse_open(name, breaker, self._local.clock())
             if admission := await self._admit_in_store(name, breaker):
@@ -219,6 +234,7 @@ class SharedCircuits:
             self._send(permit, permit.breaker, result)
 
     def _is_relevant(self, permit: Permit, result: CallResult) -> bool:
+        """Return whether the store needs a result: a probe, a failure, or the first success after failures."""
         if permit.probe or result is CallResult.FAILURE:
             return True
         circuit = self._copy.circuits.known.get(permit.circuit)
@@ -228,6 +244,7 @@ class SharedCircuits:
         return True
 
     def _make_permit(self, demand: Demand) -> Permit | None:
+        """Create and cache a permit. Return None if a required circuit is not closed or the store is unavailable."""
         if demand.breaker:
             known = self._copy.circuits.known
             names = (demand.circuit, *demand.breaker.depends_on)
@@ -256,6 +273,7 @@ class SharedCircuits:
         return None
 
     def _return_probe(self, name: str, breaker: Breaker, reply: asyncio.Future[list[Any]]) -> None:
+        """Release a probe that the store granted after the caller had stopped waiting."""
         if reply.cancelled() or reply.exception():
             return
         admission = Admission(*reply.result())

@@ -11,20 +11,25 @@ for index = 7, #ARGV do
   local wait_ms = left_ms(read_circuit(ARGV[index]))
   if wait_ms > 0 then return {last_change(), 0, wait_ms, ARGV[index]} end
 end
-local c = read_circuit(name)
-if c.state == 'closed' then return {last_change(), 0, 0, ''} end
-if left_ms(c) > 0 then return {last_change(), 0, left_ms(c), name} end
-if c.state == 'open' then
-  enter(c, 'half_open')
+local circuit = read_circuit(name)
+if circuit.state == 'closed' then return {last_change(), 0, 0, ''} end
+if left_ms(circuit) > 0 then return {last_change(), 0, left_ms(circuit), name} end
+if circuit.state == 'open' then
+  enter(circuit, 'half_open')
   emit('circuit.half_opened', name, cjson.encode({name = name}))
 end
-local running, first_ms = 0, time_ms + RETRY_MS
-for number, until_ms in pairs(c.probes) do
-  if until_ms <= time_ms then c.probes[number] = nil
-  else running, first_ms = running + 1, math.min(first_ms, until_ms) end
+local running = 0
+local retry_at_ms = time_ms + RETRY_MS
+for number, until_ms in pairs(circuit.probes) do
+  if until_ms <= time_ms then
+    circuit.probes[number] = nil
+  else
+    running = running + 1
+    retry_at_ms = math.min(retry_at_ms, until_ms)
+  end
 end
-if c.successes + running >= tonumber(probes) then return {last_change(), 0, first_ms - time_ms, name} end
-c.granted = c.granted + 1
-c.probes[c.granted] = time_ms + probe_ms
-store_circuit(c)
-return {last_change(), c.granted, 0, ''}
+if circuit.successes + running >= tonumber(probes) then return {last_change(), 0, retry_at_ms - time_ms, name} end
+circuit.granted = circuit.granted + 1
+circuit.probes[circuit.granted] = time_ms + probe_ms
+store_circuit(circuit)
+return {last_change(), circuit.granted, 0, ''}

@@ -8,9 +8,10 @@
 -- ...}.
 local reply = {last_change()}
 for _, stored in ipairs(redis.call('HVALS', k_circuits)) do
-  local c = cmsgpack.unpack(stored)
-  if c.state ~= 'closed' or c.failures > 0 then
-    local fields = {c.name, c.state, c.failures, c.openings, left_ms(c), c.successes, c.reason or ''}
+  local circuit = cmsgpack.unpack(stored)
+  if circuit.state ~= 'closed' or circuit.failures > 0 then
+    local fields = {circuit.name, circuit.state, circuit.failures, circuit.openings, left_ms(circuit),
+      circuit.successes, circuit.reason or ''}
     for _, value in ipairs(fields) do reply[#reply + 1] = value end
   end
 end

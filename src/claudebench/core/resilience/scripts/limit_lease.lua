@@ -9,7 +9,8 @@
 -- `next_calls` is 0, or the wait would be longer than an empty bucket needs to fill, nothing is taken, and wait_ms is
 -- the time until the next call.
 redis.call('DEL', k_limitowner) -- its copy of the buckets becomes outdated
-local span_ms, turn_ms = burst * interval_ms, next_calls * interval_ms
+local span_ms = burst * interval_ms -- the time that an empty bucket needs to fill
+local turn_ms = next_calls * interval_ms
 local full_ms = full_at(name, next_calls == '0' and span_ms or 2 * span_ms)
 local wait_ms = full_ms - now_ms - span_ms -- negative if there are calls
 local calls = math.min(wanted, math.floor((0.001 - wait_ms) / interval_ms))

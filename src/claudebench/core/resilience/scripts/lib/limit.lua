@@ -9,7 +9,8 @@
 -- full_at returns at most longest_ms from now, because the clock may have been set back. Each new bucket deletes up to
 -- two full ones. Above LIMITS_MAX, the fullest one is deleted. All are deleted BUCKET_KEPT_MS after the last one is
 -- full. take_one_of_each removes the owner of the limits (limit_owner), whose copy of the buckets is then outdated.
-local LIMITS_MAX, BUCKET_KEPT_MS = 100000, 60000
+local LIMITS_MAX = 100000
+local BUCKET_KEPT_MS = 60000
 local function full_at(name, longest_ms)
   local full_ms = tonumber(redis.call('ZSCORE', k_limits, name) or 0)
   if full_ms > now_ms + longest_ms then
@@ -20,15 +21,17 @@ local function full_at(name, longest_ms)
 end
 
 local function save_bucket(name, full_ms)
-  if redis.call('ZADD', k_limits, full_ms, name) == 1 then
+  local is_new_bucket = redis.call('ZADD', k_limits, full_ms, name) == 1
+  if is_new_bucket then
     for _ = 1, 2 do
       local fullest = redis.call('ZRANGE', k_limits, 0, 0, 'WITHSCORES')
-      if tonumber(fullest[2] or full_ms) > now_ms and redis.call('ZCARD', k_limits) <= LIMITS_MAX then break end
+      local is_in_use = tonumber(fullest[2] or full_ms) > now_ms
+      if is_in_use and redis.call('ZCARD', k_limits) <= LIMITS_MAX then break end
       redis.call('ZREM', k_limits, fullest[1] or name)
     end
   end
-  local last = redis.call('ZRANGE', k_limits, -1, -1, 'WITHSCORES')
-  redis.call('PEXPIRE', k_limits, math.ceil(math.max(0, (last[2] or 0) - now_ms)) + BUCKET_KEPT_MS)
+  local last_full_ms = redis.call('ZRANGE', k_limits, -1, -1, 'WITHSCORES')[2] or 0
+  redis.call('PEXPIRE', k_limits, math.ceil(math.max(0, last_full_ms - now_ms)) + BUCKET_KEPT_MS)
 end
 
 local function take_one_of_each(quotas)
