@@ -1,4 +1,4 @@
-"""`claudebench undo`: lists what agents have changed in checkouts, and takes it back."""
+"""`claudebench undo`: lists what agents have changed in checkouts, and reverts it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import shlex
 import sys
 from pathlib import Path
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,19 +20,21 @@ from claudebench.errors import SettingsError, count_noun
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
+    from claudebench.client.generated.types import SavedCall, UndoPlan, UndoStep
 
 REPLY_WITHIN_S = 3_600.0  # the server may have to scan or write a whole checkout
-ACTIONS = ("restore", "remove", "history", "merge", "skip", "lost")  # what needs attention is next to the question
-LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}
+# Steps that need attention are printed last, next to the confirmation prompt.
+ACTION_ORDER = ("restore", "remove", "history", "merge", "skip", "lost")
+LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}  # by the first character of a diff line
 SUMMARY_MAX = 80  # characters
-USES_INDEX = re.compile(r"\bgit (add|mv|rm|commit)\b")
+CHANGES_GIT_INDEX = re.compile(r"\bgit (add|mv|rm|commit)\b")
 TARGET_HELP = "A call (c-41), an agent (claude-1) or a task (t-17)."
 
 undo = GroupWithDefault("undo", default="apply", epilog=example("claudebench undo t-17 --only src/app.py"))
-undo.help = """Take back what a call, an agent or a task did to your files.
+undo.help = """Undo what a call, an agent or a task did to your files.
 
 `claudebench undo` lists the latest calls. `claudebench undo TARGET [--only PATH] [--yes]` shows what would change, and
-asks. Later changes by others are kept. Needs the operator token."""
+asks for confirmation. Later changes by others are kept. Needs the operator token."""
 
 
 @undo.command(epilog=example("claudebench undo c-41"))
@@ -43,27 +45,36 @@ asks. Later changes by others are kept. Needs the operator token."""
 @json_option
 def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], yes: bool, json: bool) -> int:
     """Undo a target, or list the calls. The word `apply` can be left out."""
+    from msgspec import convert
+
+    from claudebench.client.generated.types import UndoPlan
+
     if not target or target == "list":
         if only or yes:
             raise SettingsError("name the call, the agent or the task to undo; `claudebench undo` lists them")
         _list_calls(client, json=json)
         return 0
-    selection, calls = _select(client, target, only)
-    plan = preview = client.call("undo.preview", **selection)
+    calls = _find_calls(client, target)
+    paths = _to_snapshot_paths(only, calls)
+    reply = client.call("undo.preview", target=target, only=paths)
+    preview = convert(reply, UndoPlan)
     if not json:
         _print_preview(preview, target)
-    if preview["files"] and (yes or (not json and _confirm(preview["files"]))):
-        plan = client.call("undo.apply", fingerprint=preview["fingerprint"], **selection)
-    failed = [step for step in plan["steps"] if step["action"] == "skip" and step not in preview["steps"]]
+
+    is_confirmed = yes
+    if preview.files and not yes and not json:
+        is_confirmed = _confirm(preview.files)
+    if preview.files and is_confirmed:
+        reply = client.call("undo.apply", fingerprint=preview.fingerprint, target=target, only=paths)
+
+    result = convert(reply, UndoPlan)
+    # The server reports a failed write as a `skip` that was not in the preview.
+    failed_steps = [step for step in result.steps if step.action == "skip" and step not in preview.steps]
     if json:
-        output.print_json(plan)
-    elif plan["undoId"]:
-        _print_steps([step | {"action": "failed"} for step in failed])
-        state = "Not complete: remove the cause, and repeat the command" if failed else "Done"
-        if any(USES_INDEX.search(each["summary"]) for each in calls):
-            output.print_note("What was staged or committed has stayed so. Look at `git status` before you commit.")
-        output.print_text(f"{state}. To take this back: claudebench undo {plan['undoId']}")
-    return errors.FAILED if failed else 0
+        output.print_json(reply)
+    elif result.undo_id:
+        _print_result(result.undo_id, failed_steps, calls)
+    return errors.FAILED if failed_steps else 0
 
 
 @undo.command(epilog=example("claudebench undo show t-17 src/app.py"))
@@ -75,13 +86,14 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
     """Print what a call, an agent or a task has changed."""
     from claudebench.cli.review.display import print_lines
 
-    found = client.call("undo.diff", **_select(client, target, paths)[0])
+    calls = _find_calls(client, target)
+    reply = client.call("undo.diff", target=target, only=_to_snapshot_paths(paths, calls))
     if json:
-        output.print_json(found)
+        output.print_json(reply)
         return
-    text = found["diff"].removesuffix("\n") or f"No change of such a file by {target} is saved."
+    text = reply["diff"].removesuffix("\n") or f"No change of such a file by {target} is saved."
     print_lines(((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n")), page=True)
-    if found["isCutOff"]:
+    if reply["isCutOff"]:
         output.print_note("this is only the start of the diff; name a file or a directory to see the rest")
 
 
@@ -92,28 +104,41 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
 @with_global_client
 @json_option
 def forget(client: TerminalClient, path: Path, yes: bool, save_again: bool, json: bool) -> None:
-    """Erase all saved versions of a file, and save it no more."""
-    full = format_cell(name := str(_resolve(path)))
+    """Erase all saved versions of a file, and stop saving it."""
+    absolute_path = str(_resolve(path))
+    shown_path = format_cell(absolute_path)
     if not (yes or save_again):
-        warning = f"No change of {full} can then be undone, not even a deletion."
+        warning = f"No change of {shown_path} can then be undone, not even a deletion."
         if json or not sys.stdin.isatty():
             raise SettingsError(f"to erase the saved versions, add --yes. {warning}")
         if not click.confirm(f"Erase the saved versions? {warning}", err=True):
             return
-    erased = client.call("undo.forget", timeout_s=REPLY_WITHIN_S, path=name, saveAgain=save_again)
-    text = f"erased {count_noun(erased['versions'], 'version')} of {count_noun(erased['files'], 'file')}"
-    text = f"{full} is saved again" if save_again else text if erased["files"] else f"nothing of {full} is saved"
-    output.print_json(erased) if json else output.print_text(text)
+    reply = client.call("undo.forget", timeout_s=REPLY_WITHIN_S, path=absolute_path, saveAgain=save_again)
+    if json:
+        output.print_json(reply)
+    elif save_again:
+        output.print_text(f"{shown_path} is saved again")
+    elif reply["files"]:
+        output.print_text(f"erased {count_noun(reply['versions'], 'version')} of {count_noun(reply['files'], 'file')}")
+    else:
+        output.print_text(f"nothing of {shown_path} is saved")
 
 
 def _list_calls(client: TerminalClient, *, json: bool) -> None:
-    found = client.call("undo.list", allWorkspaces=not client.workspace)
+    """Print the latest calls that can be undone, and a note if there are none or undo is unavailable."""
+    from msgspec import convert
+
+    from claudebench.client.generated.types import SavedCalls
+
+    reply = client.call("undo.list", allWorkspaces=not client.workspace)
     if json:
-        output.print_json(found)
+        output.print_json(reply)
         return
-    if rows := list(map(_describe_call, found["calls"])):
+    rows = [_format_row(call) for call in convert(reply, SavedCalls).calls]
+    if rows:
         output.print_table(("id", "age", "agent", "task", "checkout", "changes", "call"), rows, fold=2)
-    if not (status := client.call("undo.status"))["isLocal"]:
+    status = client.call("undo.status")
+    if not status["isLocal"]:
         output.print_note("there is no undo for your checkouts with a server on another machine")
     elif not status["isOn"]:
         output.print_note('undo is off, so nothing new is saved; set undo = "on", and type: claudebench restart')
@@ -122,75 +147,129 @@ def _list_calls(client: TerminalClient, *, json: bool) -> None:
         output.print_note(f"there is nothing to undo in {place}; to revert a landed task: claudebench review reject")
 
 
-def _describe_call(call: dict[str, Any]) -> tuple[str, ...]:
+def _format_row(call: SavedCall) -> tuple[str, ...]:
     from claudebench.core.telemetry.timestamps import format_duration
 
-    counts = [(call[kind], kind) for kind in ("deleted", "changed", "created") if call[kind]]
-    parts = [f"{f'{count:,}' if at else count_noun(count, 'file')} {kind}" for at, (count, kind) in enumerate(counts)]
-    undone = "undone" if call["undone"] == sum(count for count, _ in counts) else "partly undone"
-    marks = (call["history"] and f"lost {call['history']:.30}", call["notSaved"] and "not saved")
-    changes = ", ".join(filter(None, (*parts, *marks, call["undone"] and undone)))
-    age = format_duration(call["ageMs"])
-    checkout = Path(call["checkout"]).name
-    return call["id"], age, call["instanceId"], call["task"], checkout, changes, shorten(call["summary"], SUMMARY_MAX)
+    age = format_duration(call.age_ms)
+    checkout = Path(call.checkout).name
+    summary = shorten(call.summary, SUMMARY_MAX)
+    return call.id, age, call.instance_id, call.task, checkout, _describe_changes(call), summary
 
 
-def _select(client: TerminalClient, target: str, paths: tuple[Path, ...]) -> tuple[dict[str, Any], list[Any]]:
-    """Turn the client to the workspace of a target. Return the parameters that name its changes, and its calls."""
+def _describe_changes(call: SavedCall) -> str:
+    """Return a summary such as `3 files deleted, 1 changed, partly undone`."""
+    counts = {"deleted": call.deleted, "changed": call.changed, "created": call.created}
+    parts: list[str] = []
+    for kind, count in counts.items():
+        if count:
+            amount = f"{count:,}" if parts else count_noun(count, "file")
+            parts.append(f"{amount} {kind}")
+    if call.history:
+        parts.append(f"lost {call.history[:30]}")
+    if call.not_saved:
+        parts.append("not saved")
+    if call.undone:
+        parts.append("undone" if call.undone == sum(counts.values()) else "partly undone")
+    return ", ".join(parts)
+
+
+def _find_calls(client: TerminalClient, target: str) -> list[SavedCall]:
+    """Return a target's calls. Also switch the client to their workspace and to a long timeout."""
+    from msgspec import convert
+
     from claudebench.cli.client import select_workspace_of
-    from claudebench.machine.repository import find_repository
+    from claudebench.client.generated.types import SavedCalls
     from claudebench.machine.workspace import as_exact
 
     client.timeout_s = REPLY_WITHIN_S
-    calls = client.call("undo.list", target=target, allWorkspaces=not client.workspace, limit=200)["calls"]
+    reply = client.call("undo.list", target=target, allWorkspaces=not client.workspace, limit=200)
+    calls = convert(reply, SavedCalls).calls
     if not calls and not click.get_current_context().params["workspace"]:
         select_workspace_of(client, target)
-    if len(names := sorted({each["workspace"] for each in calls})) > 1:
-        raise SettingsError(f"{target} exists in {' and '.join(names)}; choose one with --workspace {names[0]}")
-    if names:
-        client.select_workspace(as_exact(names[0]))
-    only = list(map(_resolve, paths))
-    for at, full in enumerate(only):
-        if calls and not any(full.is_relative_to(each["checkout"]) for each in calls):
-            here = find_repository(full)  # another worktree than that of the calls, with the same files
-            only[at] = full.relative_to(here.root) if here and here.root else paths[at]
-    return {"target": target, "only": list(map(str, only))}, calls
+    workspaces = sorted({call.workspace for call in calls})
+    if len(workspaces) > 1:
+        names = " and ".join(workspaces)
+        raise SettingsError(f"{target} exists in {names}; choose one with --workspace {workspaces[0]}")
+    if workspaces:
+        client.select_workspace(as_exact(workspaces[0]))
+    return calls
+
+
+def _to_snapshot_paths(paths: tuple[Path, ...], calls: list[SavedCall]) -> list[str]:
+    """Convert paths from the command line to the `only` parameter of the undo commands.
+
+    A path inside the calls' checkouts becomes absolute. A path in another worktree becomes relative to that worktree,
+    so that the server finds the same file in the calls' checkouts. Any other path is sent as it was typed.
+    """
+    from claudebench.machine.repository import find_repository
+
+    converted = []
+    for path in paths:
+        absolute = _resolve(path)
+        if not calls or any(absolute.is_relative_to(call.checkout) for call in calls):
+            converted.append(str(absolute))
+            continue
+        repository = find_repository(absolute)
+        if repository and repository.root:
+            converted.append(str(absolute.relative_to(repository.root)))
+        else:
+            converted.append(str(path))
+    return converted
 
 
 def _resolve(path: Path) -> Path:
-    """Return a path as the snapshots have it. A link is saved itself, so only those in its directories are followed."""
+    """Make a path absolute and resolve its symbolic links, except a final one: snapshots save the link itself."""
     try:
-        full = Path(os.path.normpath(path.absolute()))
+        absolute = path.absolute()
     except FileNotFoundError:  # the working directory was deleted, but the shell still knows its name
-        full = Path(os.path.normpath(Path(os.environ.get("PWD", "/"), path)))
-    return full.parent.resolve() / full.name
+        absolute = Path(os.environ.get("PWD", "/"), path)
+    normalised = Path(os.path.normpath(absolute))
+    return normalised.parent.resolve() / normalised.name
 
 
-def _print_preview(plan: dict[str, Any], target: str) -> None:
-    here = _resolve(Path())
-    checkout = Path(plan["checkout"])
-    if not here.is_relative_to(checkout):
+def _print_preview(plan: UndoPlan, target: str) -> None:
+    """Print what an undo would do, and how to inspect a skipped file."""
+    working_dir = _resolve(Path())
+    checkout = Path(plan.checkout)
+    if not working_dir.is_relative_to(checkout):
         output.print_text(f"In {format_cell(str(checkout))}:")
-    order = {action: number for number, action in enumerate(ACTIONS)}
-    _print_steps(sorted(plan["steps"], key=lambda step: order.get(step["action"], len(order))))
-    if skipped := next((checkout / step["path"] for step in plan["steps"] if step["action"] == "skip"), None):
-        path = shlex.quote(format_cell(str(skipped).removeprefix(f"{here}/")))
-        output.print_note(f"To see what is skipped: claudebench undo show {target} {path}")
-    if not plan["files"]:
-        output.print_text("Nothing can be taken back." if plan["steps"] else "Nothing is left to undo.")
+    positions = {action: position for position, action in enumerate(ACTION_ORDER)}
+    _print_steps(sorted(plan.steps, key=lambda step: positions.get(step.action, len(positions))))
+    skipped_steps = [step for step in plan.steps if step.action == "skip"]
+    if skipped_steps:
+        path = str(checkout / skipped_steps[0].path).removeprefix(f"{working_dir}/")
+        output.print_note(f"To see what is skipped: claudebench undo show {target} {shlex.quote(format_cell(path))}")
+    if not plan.files:
+        output.print_text("Nothing can be undone." if plan.steps else "Nothing is left to undo.")
 
 
-def _print_steps(steps: list[dict[str, Any]]) -> None:
-    lines: dict[tuple[str, str], list[str]] = {}
+def _print_result(undo_id: str, failed_steps: list[UndoStep], calls: list[SavedCall]) -> None:
+    """Print the outcome of an applied undo, and the command that reverts it."""
+    from msgspec.structs import replace
+
+    _print_steps([replace(step, action="failed") for step in failed_steps])
+    if any(CHANGES_GIT_INDEX.search(call.summary) for call in calls):
+        output.print_note("Git's index and commits were not reverted. Look at `git status` before you commit.")
+    outcome = "Not complete: remove the cause, and repeat the command" if failed_steps else "Done"
+    output.print_text(f"{outcome}. To revert this: claudebench undo {undo_id}")
+
+
+def _print_steps(steps: list[UndoStep]) -> None:
+    """Print one line for each combination of action and detail, with all the paths that share it."""
+    paths_by_outcome: dict[tuple[str, str], list[str]] = {}
     for step in steps:
-        count = f" ({count_noun(step['files'], 'file')})" if step["path"].endswith("/") and step["files"] else ""
-        lines.setdefault((step["action"], step["detail"]), []).append(step["path"] + count)
-    width = max((len(paths[0]) for (_, detail), paths in lines.items() if detail), default=0)
-    for (action, detail), paths in lines.items():
-        output.print_text(format_cell(f"{action:<8} {', '.join(paths):<{width}}  {detail}".rstrip()))
+        label = step.path
+        if step.path.endswith("/") and step.files:
+            label += f" ({count_noun(step.files, 'file')})"
+        paths_by_outcome.setdefault((step.action, step.detail), []).append(label)
+    path_width = max((len(paths[0]) for (_, detail), paths in paths_by_outcome.items() if detail), default=0)
+    for (action, detail), paths in paths_by_outcome.items():
+        line = f"{action:<8} {', '.join(paths):<{path_width}}  {detail}"
+        output.print_text(format_cell(line.rstrip()))
 
 
 def _confirm(files: int) -> bool:
+    """Prompt the user to confirm the undo. Without a terminal, print a hint and return False."""
     if sys.stdin.isatty():
         return click.confirm(f"Change {count_noun(files, 'file')}?", err=True)
     output.print_note(f"This is only a preview. To change {count_noun(files, 'file')}, add --yes.")

@@ -1,8 +1,11 @@
-"""Decides which call has made a change, and writes the change to the journal.
+"""Decides which tool call made a change, and writes the change to the journal.
 
-A call runs from the end of the scan before it to the end of the scan after it. The author of a change is the call that
-names the file; else the only agent whose command runs in that checkout. With none, it is a person's, or that of a
-command in the background. It is unclear with several, and until the call reports its end: it may have been refused.
+A call counts as running from the end of the scan before it to the end of the scan after it. A change is attributed to
+the call that names the file, or else to the agent whose shell command runs in that checkout. If there is no such call,
+the user or a background command made the change.
+
+The author is unclear if several agents qualify. It is also unclear until the call reports its end, because the call may
+have been refused.
 """
 
 from __future__ import annotations
@@ -11,7 +14,8 @@ import os
 import re
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from enum import IntEnum
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.repository import find_git_directory
 from claudebench.undo.history import HEAD
@@ -21,64 +25,122 @@ from claudebench.undo.model import CallStart  # noqa: TC001 - a saved call is de
 if TYPE_CHECKING:
     from claudebench.undo.journal import FileVersion, Journal
 
-ROOTS_MAX = 8  # checkouts of one call
+ROOTS_MAX = 8  # checkouts scanned for one call
 OUTSIDE = "outside of any call"
-_WILDCARD = re.compile(r"/[^/]*(\*(?!\])|\?(?!\])|\[[^\]]{2}).*", re.DOTALL)
-_ESCAPED = re.compile(r"\[(.)\]")
+_FROM_FIRST_WILDCARD = re.compile(r"/[^/]*(\*(?!\])|\?(?!\])|\[[^\]]{2}).*", re.DOTALL)
+_ESCAPED_CHARACTER = re.compile(r"\[(.)\]")  # in a glob, `[*]` is a literal star
+
+
+class AuthorEvidence(IntEnum):
+    """The reason to believe that a call made a change, from weakest to strongest."""
+
+    NONE = 0
+    RUNS_IN_CHECKOUT = 1
+    COMMAND_MATCHES = 2  # the command deletes this path, or it runs git and the file belongs to git
+    NAMES_FILE = 3
+
+
+class AuthorRank(NamedTuple):
+    """A call's claim to be the author of a change. The highest rank wins."""
+
+    evidence: AuthorEvidence
+    tie_breaker: int = 0
 
 
 @dataclass(slots=True)
 class RunningCall:
-    """`trees` are the checkouts and git directories in which its commands can change any file."""
+    """A tool call that has begun and not yet ended, with the places that it can change.
+
+    The journal stores it with these field names, so that a restarted process can end the call.
+    """
 
     start: CallStart
-    files: dict[bytes, bytes]  # that it names, each with its checkout
-    trees: list[bytes]
-    discarded: list[bytes]  # it deletes or reverts files at or below these
+    files: dict[bytes, bytes]  # file that the call names -> its checkout
+    trees: list[bytes]  # checkouts and git directories in which its shell commands can change any file
+    discarded: list[bytes]  # the call deletes or reverts files at or below these paths
     id: int = 0
-    is_sure: bool = True  # False if a person may have made what is found for it
+    is_sure: bool = True  # False if the scan before it was late, so the user's earlier changes may look like the call's
 
     @classmethod
-    def locate(cls, start: CallStart, known: set[bytes]) -> RunningCall:
-        """Find the checkouts of a call. One that is `known` counts also after it has lost its `.git`."""
-        named = ((os.fsencode(file), find_checkout(os.path.dirname(file), known)) for file in start.files)
-        files = {file: root for file, root in named if root}
+    def locate(cls, start: CallStart, known_roots: set[bytes]) -> RunningCall:
+        """Create a running call by finding the checkouts of the files and directories in `start`."""
+        files = {}
+        for file in start.files:
+            if root := find_checkout(os.path.dirname(file), known_roots):
+                files[os.fsencode(file)] = root
+        if not start.directories:  # not a shell command, so it changes only the files that it names
+            return cls(start, files, trees=[], discarded=[])
+
         discarded = [find_fixed_part(glob) for glob, _ in start.discarded]
-        places = [os.path.realpath(each) for each in start.directories if each[:1] == "/" and "\0" not in each]
-        found = [find_checkout(each, known) for each in (*places, *discarded)]
-        trees = [*dict.fromkeys(filter(None, (*found, *files.values())))][:ROOTS_MAX] if start.directories else []
-        for root in trees[: ROOTS_MAX if start.runs_git else 0]:  # that of a worktree is outside of it
-            git = os.fsencode(find_git_directory(os.fsdecode(root)))
-            # A file `.git` can point to any directory, and only one of this name is known as history.
-            trees += [git] if b"/.git/" in git + b"/" and not any(is_within(git, each) for each in trees) else []
-        return cls(start, files, trees, [os.fsencode(each) for each in discarded if trees])
+        directories = [os.path.realpath(path) for path in start.directories if os.path.isabs(path) and "\0" not in path]
+        checkouts = [find_checkout(path, known_roots) for path in directories + discarded]
+        checkouts += files.values()
+        trees = [root for root in dict.fromkeys(checkouts) if root][:ROOTS_MAX]
+        if not trees:
+            return cls(start, files, trees=[], discarded=[])
+        if start.runs_git:
+            trees = _with_git_directories(trees)
+        return cls(start, files, trees, [os.fsencode(path) for path in discarded])
 
     @property
     def roots(self) -> list[bytes]:
-        return self.trees or [*dict.fromkeys(self.files.values())][:ROOTS_MAX]
+        """The directories in which the call can change files. The first is shown as the call's checkout."""
+        if self.trees:
+            return self.trees
+        return list(dict.fromkeys(self.files.values()))[:ROOTS_MAX]
 
-    def rank(self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool) -> tuple[int, int]:
-        """Return how strong the signs are that this call has made a change; (0, 0) if it cannot have."""
-        is_made = new.is_directory and not old.is_directory
-        if path in self.files or (is_made and any(is_within(file, path) for file in self.files)):
-            return 3, not self.trees
-        depth = max((len(root) for root in self.trees if is_within(path, root)), default=0)
+    def rank(self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool) -> AuthorRank:
+        """Rate the evidence that this call changed `path` from `old` to `new`."""
+        is_new_directory = new.is_directory and not old.is_directory
+        is_new_parent = is_new_directory and any(is_within(file, path) for file in self.files)
+        if path in self.files or is_new_parent:
+            # An editing tool wins against a shell command that names the same file.
+            return AuthorRank(AuthorEvidence.NAMES_FILE, tie_breaker=0 if self.trees else 1)
+
+        longest_root = max((len(root) for root in self.trees if is_within(path, root)), default=0)
+        if not longest_root:
+            return AuthorRank(AuthorEvidence.NONE)
         if is_history:
-            return bool(depth) + bool(depth and self.start.runs_git), 0
-        deletes = new == ABSENT and any(is_within(path, each) for each in self.discarded)
-        return bool(depth) + bool(depth and deletes), depth
+            command_matches = self.start.runs_git
+            tie_breaker = 0
+        else:
+            command_matches = new == ABSENT and any(is_within(path, discarded) for discarded in self.discarded)
+            tie_breaker = longest_root  # if checkouts are nested, the call in the innermost one wins
+        evidence = AuthorEvidence.COMMAND_MATCHES if command_matches else AuthorEvidence.RUNS_IN_CHECKOUT
+        return AuthorRank(evidence, tie_breaker)
+
+
+def _with_git_directories(checkouts: list[bytes]) -> list[bytes]:
+    """Return the checkouts, followed by any git directories outside them. A linked worktree has such a directory."""
+    trees = list(checkouts)
+    for checkout in checkouts:
+        git_dir = os.fsencode(find_git_directory(os.fsdecode(checkout)))
+        # A `.git` file can point to any directory, but only paths with `.git` in them are recognised as git's history.
+        is_recognised = b"/.git/" in git_dir + b"/"
+        if is_recognised and not any(is_within(git_dir, tree) for tree in trees):
+            trees.append(git_dir)
+    return trees
+
+
+def session_of_agent(agent: str) -> str:
+    """Return the session of an agent or subagent: `claude-1` for both `claude-1` and `claude-1.2`."""
+    return agent.partition(".")[0]
 
 
 def find_fixed_part(glob: str) -> str:
-    """Return the path up to the first name that has a wildcard."""
-    return _ESCAPED.sub(r"\1", _WILDCARD.sub("", glob))
+    """Return the path before a glob's first wildcard: `/shop/src` for `/shop/src/*.py`."""
+    prefix = _FROM_FIRST_WILDCARD.sub("", glob)
+    return _ESCAPED_CHARACTER.sub(r"\1", prefix)
 
 
-def find_checkout(directory: str, known: set[bytes]) -> bytes:
-    """Return the top directory of the checkout that contains a path, or b''. The home directory is never one."""
+def find_checkout(directory: str, known_roots: set[bytes]) -> bytes:
+    """Return the top directory of the checkout that contains `directory`, or b''.
+
+    A known root counts as a checkout even if its `.git` was deleted. The home directory and its parents never count.
+    """
     home = os.path.realpath(os.path.expanduser("~")) + "/"
     while os.path.isabs(directory) and not home.startswith(directory.rstrip("/") + "/"):
-        is_top = os.fsencode(directory) in known or os.path.lexists(f"{directory}/.git")
+        is_top = os.fsencode(directory) in known_roots or os.path.lexists(f"{directory}/.git")
         if is_top and not directory.endswith("/.git"):
             return os.fsencode(directory)
         directory = os.path.dirname(directory)
@@ -86,56 +148,100 @@ def find_checkout(directory: str, known: set[bytes]) -> bytes:
 
 
 class ChangeAuthors:
-    """`running` has the calls by the token that the server gave them."""
+    """Attributes the changes that the scanner finds to running calls, and records them in the journal.
+
+    Changes that no running call can have made go to a placeholder call, so that they can be undone too.
+    """
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self.running: dict[str, RunningCall] = {}
-        self._outside = 0  # the call that stands for nobody, until a call begins
-        self._place = "", [b""]
+        self.running: dict[str, RunningCall] = {}  # by the server's token, oldest first
+        self._placeholder_id = 0  # 0 until a change needs the placeholder call
+        self._workspace = ""
+        self._roots = [b""]
 
-    def enter(self, workspace: str, roots: list[bytes]) -> None:
-        """Set where the next changes outside of any call are listed."""
-        self._outside = 0
-        self._place = (workspace, roots)
+    def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
+        """Assign further unattributed changes to a new placeholder call with this workspace and these roots."""
+        self._placeholder_id = 0
+        self._workspace = workspace
+        self._roots = roots
 
     def record(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
-        is_history = b"/.git/" in path + b"/" and (old.is_directory or new.is_directory or not path.endswith(b"/.git"))
-        if is_history and new != ABSENT and (b"/objects/" in path or path.endswith(b"/index")):
-            return  # no undo takes these back, and they would fill the journal
-        ranks = [(each.rank(path, old, new, is_history=is_history), each) for each in self.running.values()]
-        (best, _) = highest = max((rank for rank, _ in ranks), default=(0, 0))
-        agents = {each.start.agent for rank, each in ranks if best and rank == highest}
-        latest = {each.start.agent: each for rank, each in ranks if rank[0] and each.start.agent in agents}
-        authors = {each.id: best > 1 and new == ABSENT and not is_history for each in latest.values()}
-        if not authors:
-            self._outside = self._outside or self._journal.add_call(self._place[0], "", OUTSIDE, self._place[1], None)
-            authors = {self._outside: True}
+        """Write a change and its possible authors to the journal."""
+        is_deleted = new == ABSENT
+        is_dot_git = path.endswith(b"/.git")
+        # A linked worktree's `.git` is a file, and is treated like any other file.
+        is_history = (old.is_directory or new.is_directory) if is_dot_git else b"/.git/" in path
+        if is_history and not is_deleted and (b"/objects/" in path or path.endswith(b"/index")):
+            return  # an undo never reverts these writes, and they would fill the journal
+
+        calls, evidence = self._find_likely_authors(path, old, new, is_history=is_history)
+        if calls:
+            # Only a deletion that the call announced is certain now. Other changes wait for `confirm`.
+            is_sure = is_deleted and not is_history and evidence >= AuthorEvidence.COMMAND_MATCHES
+            authors = {call.id: is_sure for call in calls}
+        else:
+            if not self._placeholder_id:
+                self._placeholder_id = self._journal.add_call(self._workspace, "", OUTSIDE, self._roots, running=None)
+            authors = {self._placeholder_id: True}
         self._journal.add_change(path, old, new, authors, is_history=is_history)
-        is_repository = path.endswith(b"/.git") or (new == ABSENT and HEAD.search(path))
-        if is_repository or (not is_history and (latest or (new == ABSENT and not old.is_directory))):
-            for call in authors:
-                self._journal.update_call(call, is_listed=True)
+
+        # `claudebench undo` lists neither git's routine writes nor the user's edits, but it does list deleted files.
+        affects_whole_repository = is_dot_git or (is_deleted and HEAD.search(path))
+        is_deleted_file = is_deleted and not old.is_directory
+        is_notable_change = not is_history and (bool(calls) or is_deleted_file)
+        if affects_whole_repository or is_notable_change:
+            for call_id in authors:
+                self._journal.update_call(call_id, is_listed=True)
+
+    def _find_likely_authors(
+        self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool
+    ) -> tuple[list[RunningCall], AuthorEvidence]:
+        """Return one call for each agent with the highest rank for a change, and the evidence behind that rank.
+
+        If several of an agent's calls can have made the change, the latest one is chosen.
+        """
+        candidates = []
+        for call in self.running.values():
+            rank = call.rank(path, old, new, is_history=is_history)
+            if rank.evidence != AuthorEvidence.NONE:
+                candidates.append((call, rank))
+        if not candidates:
+            return [], AuthorEvidence.NONE
+        best_rank = max(rank for _, rank in candidates)
+        best_agents = {call.start.agent for call, rank in candidates if rank == best_rank}
+        latest_by_agent = {call.start.agent: call for call, _ in candidates if call.start.agent in best_agents}
+        return list(latest_by_agent.values()), best_rank.evidence
 
     def confirm(self, call: RunningCall, since_s: float) -> None:
-        """Make a call that has run the author of its changes, except of those before the Unix time of its start."""
-        paths = {each.id: each.path for each in self._journal.list_changes([call.id], with_undone=True)}
-        changed = set(paths.values())
-        for change, path in paths.items():
-            if since_s and _is_older(path, since_s, changed):
-                self._journal.run("DELETE FROM authors WHERE call = ? AND change = ?", (call.id, change))
-            elif call.is_sure or path in call.files:
-                self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (call.id, change))
+        """Mark an ended call as the certain author of its changes.
+
+        If `since_s` is not 0, the call only started to run at that Unix time, for example after a permission dialog.
+        Earlier changes are then no longer attributed to it.
+        """
+        changes = self._journal.list_changes([call.id], with_undone=True)
+        changed_paths = {change.path for change in changes}
+        for change in changes:
+            if since_s and _was_changed_before(change.path, since_s, changed_paths):
+                self._journal.run("DELETE FROM authors WHERE call = ? AND change = ?", (call.id, change.id))
+            elif call.is_sure or change.path in call.files:
+                self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (call.id, change.id))
 
 
-def _is_older(path: bytes, since_s: float, changed: set[bytes]) -> bool:
-    """A deleted file has the time of its directory. Moving a directory sets only its own ctime, and not its mtime."""
-    is_nearest = True
+def _was_changed_before(path: bytes, since_s: float, changed_paths: set[bytes]) -> bool:
+    """Return whether a path's last change was before a Unix time, judging by the timestamps on disk.
+
+    A deleted path is judged by its nearest existing parent. Higher directories matter only if they may have been moved,
+    because moving a directory does not update the timestamps of the files in it.
+    """
+    is_nearest_existing = True
     while path != b"/":
         with suppress(OSError):
             status = os.lstat(path)
-            if status.st_ctime >= since_s and (is_nearest or path in changed or status.st_ctime != status.st_mtime):
+            # A move sets a directory's ctime only, whereas adding or removing an entry sets its mtime too.
+            may_have_moved = path in changed_paths or status.st_ctime != status.st_mtime
+            if status.st_ctime >= since_s and (is_nearest_existing or may_have_moved):
                 return False
-            is_nearest = False
+            is_nearest_existing = False
         path = os.path.dirname(path)
     return True

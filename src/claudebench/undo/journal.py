@@ -1,7 +1,11 @@
-"""The database of the snapshots: the last seen version of each file, its changes, their authors, and the contents.
+"""The snapshot database, which has these main tables.
 
-Contents are compressed, under the id that git gives them. A large file is not copied but kept by a hard link, which
-survives its deletion but not a write in place. Paths are absolute, so checkouts can contain each other.
+- `files`: the last seen version of each path. Paths are absolute, so checkouts can be nested.
+- `changes`: each change of a path, with its old and new version. `undone_by` is the change that reverted it.
+- `calls` and `authors`: the tool calls and undos, and which of them may have made each change.
+- `contents`: compressed file contents, by their git blob id.
+
+A large file is kept by a hard link instead of a copy. The link survives the file's deletion, but not a write in place.
 """
 
 from __future__ import annotations
@@ -13,7 +17,6 @@ import sqlite3
 import stat
 import zlib
 from contextlib import suppress
-from itertools import groupby
 from time import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -23,11 +26,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 FILE = "snapshots.db"
-FREE_BYTES, FREE_SHARE = 2**30, 0.05  # of the disk stay free, whichever is less
-LOG_BYTES = 32_000_000  # the write-ahead log with the largest content, and its copy in the database
-LISTED, UNSAVED, EXCLUDED, FORGOTTEN = b"", b"?", b"-", b"!"
-"""In place of a content: a directory whose entries are known; not read; never saved; erased by the user."""
-HASH_BYTES = 20
+# Saving stops when the disk's free space falls to the smaller of these two amounts.
+FREE_BYTES = 2**30
+FREE_SHARE = 0.05
+LOG_BYTES = 32_000_000  # extra reserve for the largest content, in the write-ahead log and again in the database
+
+# Markers that are stored instead of a content id.
+LISTED = b""  # a directory whose entries are in the journal
+UNSAVED = b"?"  # not read yet, unreadable, or over the size limit; x'3f' in SQL
+EXCLUDED = b"-"  # a directory that is never saved, such as node_modules
+FORGOTTEN = b"!"  # erased by `undo forget`; x'21' in SQL
+HASH_BYTES = 20  # the length of a copied content's id; a hard link's id is longer
+
 _SCHEMA = """
 PRAGMA auto_vacuum = FULL;
 PRAGMA journal_mode = WAL;
@@ -58,19 +68,22 @@ CREATE TABLE IF NOT EXISTS authors (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 """
-_USED = "SELECT content FROM files UNION ALL SELECT old_content FROM changes UNION ALL SELECT new_content FROM changes"
-# The former contents of each path, oldest first, without those that an undo is most needed for: deleted or cut to half.
-_REPLACED = """WITH steps AS (SELECT path, changes.id AS number, old_content, new_content, length(old.data) AS size,
+_USED_CONTENTS = """SELECT content FROM files
+    UNION ALL SELECT old_content FROM changes UNION ALL SELECT new_content FROM changes"""
+# The old contents that may be dropped to save space, by path and oldest first. It excludes current contents, and both
+# sides of the changes that are most likely to be undone: a deletion, or a cut to less than half the size.
+_DROPPABLE_CONTENTS = """WITH steps AS (
+        SELECT path, changes.id AS number, old_content, new_content, length(old.data) AS size,
         NOT new_mode OR length(new.data) * 2 < length(old.data) AS is_cut
         FROM changes JOIN contents AS old ON old.id = old_content LEFT JOIN contents AS new ON new.id = new_content)
     SELECT path, old_content, size FROM steps WHERE old_content NOT IN (SELECT content FROM files
         UNION SELECT old_content FROM steps WHERE is_cut UNION SELECT new_content FROM steps WHERE is_cut)
     GROUP BY old_content ORDER BY path, number"""
-_BELOW = "(directory = :path OR directory BETWEEN :first AND :last)"
+_BELOW = "(directory = :path OR directory BETWEEN :first AND :last)"  # takes `_subtree_parameters`
 
 
 class FileVersion(NamedTuple):
-    """The type and permissions of a file, as `st_mode`, and the id of its content."""
+    """One version of a path: its type and permissions (`st_mode`), and a content id or a marker such as UNSAVED."""
 
     mode: int
     content: bytes
@@ -81,112 +94,147 @@ class FileVersion(NamedTuple):
 
     @property
     def is_copied(self) -> bool:
+        """Whether the content was saved as a copy in the database."""
         return len(self.content) == HASH_BYTES
 
     @property
     def is_linked(self) -> bool:
+        """Whether the content was saved as a hard link."""
         return len(self.content) > HASH_BYTES
 
 
 ABSENT = FileVersion(0, b"")
+"""The version of a path that does not exist."""
+
+
+class SeenFile(NamedTuple):
+    """A path as the scanner last saw it."""
+
+    signature: int  # a hash of its `stat` result; 0 makes the next scan read the file again
+    version: FileVersion
 
 
 class SavedChange(NamedTuple):
-    """A change of one path. It `is_unclear` if somebody else than the selected calls may have made it."""
+    """A recorded change of one path from its `old` to its `new` version."""
 
     id: int
     call: int
     path: bytes
     old: FileVersion
     new: FileVersion
-    is_history: bool
-    is_unclear: bool
+    is_history: bool  # the path is a `.git` directory or inside one
+    is_unclear: bool  # the user, or a call that was not selected, may have made the change
 
 
 def is_within(path: bytes, directory: bytes) -> bool:
+    """Return whether `path` is `directory` itself or below it."""
     return path == directory or path.startswith(directory + b"/")
 
 
-def _range(path: bytes) -> dict[str, bytes]:
+def _subtree_parameters(path: bytes) -> dict[str, bytes]:
+    """Return SQL parameters such that every path below `:path` sorts between `:first` and `:last`."""
     return {"path": path, "first": path + b"/", "last": path + b"/" + b"\xff" * 256}
 
 
 class Journal:
-    """One process at a time may open a folder. Changes last after `commit`."""
+    """The SQLite database and the hard links in a snapshot folder. Only one process may open a folder at a time.
+
+    `run` executes an SQL statement, and `commit` commits the open transaction.
+    """
 
     def __init__(self, folder: str, limits: UndoLimits) -> None:
         self.folder = folder
         self._limits = limits
-        self._links = f"{folder}/links"
-        os.makedirs(self._links, exist_ok=True)
+        self._links_folder = f"{folder}/links"
+        os.makedirs(self._links_folder, exist_ok=True)
         database = sqlite3.connect(f"{folder}/{FILE}")
         database.executescript(_SCHEMA)
         self.run = database.execute
         self.commit = database.commit
-        self._define = database.create_function
+        self._create_sql_function = database.create_function
         self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
         self._unused: set[bytes] = set()  # contents that are about to be deleted
-        self.growth = 0.0  # the share of the size limit that was added since this was reset
+        self.growth = 0.0  # bytes added since the last expiry, as a share of the size limit
 
     def read_value(self, query: str, *values: object) -> Any:
-        """Return the first column of the first row, or None."""
-        return next(self.run(query, values), (None,))[0]
+        """Run a query and return the first column of its first row, or None if there are no rows."""
+        row = next(self.run(query, values), None)
+        return row[0] if row else None
 
     def flush(self) -> None:
-        """Write everything to the disk, and leave nothing of deleted rows in the write-ahead log."""
+        """Commit, sync to disk, and empty the write-ahead log so that no deleted data remains in it."""
         self.commit()
         self.run("PRAGMA wal_checkpoint(TRUNCATE)")
 
     # -- the last seen files
 
-    def get(self, path: bytes) -> tuple[int, FileVersion]:
-        """Return the signature and the version of a path."""
+    def get(self, path: bytes) -> SeenFile:
+        """Return a path's last seen signature and version. The version of an unknown path is ABSENT."""
         query = "SELECT signature, mode, content FROM files WHERE directory = ? AND name = ?"
-        signature, *version = self.run(query, os.path.split(path)).fetchone() or (0, *ABSENT)
-        return signature, FileVersion(*version)
+        row = self.run(query, os.path.split(path)).fetchone()
+        if row is None:
+            return SeenFile(0, ABSENT)
+        signature, mode, content = row
+        return SeenFile(signature, FileVersion(mode, content))
 
     def put(self, path: bytes, signature: int, version: FileVersion) -> None:
+        """Set a path's last seen signature and version. ABSENT removes the path."""
         if version.mode:
             self.run("REPLACE INTO files VALUES (?, ?, ?, ?, ?)", (*os.path.split(path), signature, *version))
         else:
             self.run("DELETE FROM files WHERE directory = ? AND name = ?", os.path.split(path))
 
     def list_signatures(self, directory: bytes) -> dict[bytes, int]:
-        """Return the entries of a directory. One that still has to be read has the signature 0."""
-        query = "SELECT name, signature * (content != x'3f') FROM files WHERE directory = ?"
+        """Return the signature of each known entry of a directory, by name. It is 0 for an UNSAVED entry."""
+        query = "SELECT name, CASE content WHEN x'3f' THEN 0 ELSE signature END FROM files WHERE directory = ?"
         return dict(self.run(query, (directory,)))
 
     def remove_below(self, path: bytes) -> list[tuple[bytes, FileVersion]]:
-        rows = self.run(f"SELECT directory, name, mode, content FROM files WHERE {_BELOW}", _range(path)).fetchall()
-        self.run(f"DELETE FROM files WHERE {_BELOW}", _range(path))
-        return [(b"%b/%b" % (directory, name), FileVersion(*version)) for directory, name, *version in rows]
+        """Remove everything below a directory from the last seen files, and return the removed paths and versions."""
+        subtree = _subtree_parameters(path)
+        rows = self.run(f"SELECT directory, name, mode, content FROM files WHERE {_BELOW}", subtree).fetchall()
+        self.run(f"DELETE FROM files WHERE {_BELOW}", subtree)
+        return [(directory + b"/" + name, FileVersion(mode, content)) for directory, name, mode, content in rows]
 
     def find_unsaved(self, path: bytes) -> bytes:
         """Return a file at or below a path that could not be saved, or b''. Git's own files do not count."""
+        # An unknown path may be inside a directory that was never listed, so check its nearest known ancestor.
+        ancestor = path
+        version = self.get(ancestor).version
+        while version == ABSENT and ancestor.strip(b"/"):
+            ancestor = os.path.dirname(ancestor)
+            version = self.get(ancestor).version
+        if version.content in (UNSAVED, FORGOTTEN):
+            return path
+
         query = f"""SELECT directory, name FROM files WHERE content IN (x'3f', x'21') AND {_BELOW}
             AND NOT instr(CAST(directory || '/' AS BLOB), CAST('/.git/' AS BLOB))"""
-        known = path  # the entries of a directory that was not listed are not absent
-        while (version := self.get(known)[1]) == ABSENT and known.strip(b"/"):
-            known = os.path.dirname(known)
-        is_unsaved = version.content in (UNSAVED, FORGOTTEN)
-        return path if is_unsaved else b"/".join(self.run(query, _range(path)).fetchone() or ())
+        directory_and_name = self.run(query, _subtree_parameters(path)).fetchone()
+        return b"/".join(directory_and_name) if directory_and_name else b""
 
     # -- calls and their changes
 
     def add_call(self, workspace: str, agent: str, summary: str, roots: Iterable[bytes], running: bytes | None) -> int:
-        """`running` is what a later process needs to end the call, or None if it has ended."""
+        """Insert a call and return its id.
+
+        `running` lets a restarted process finish the call. It is the encoded state of a tool call, b'' for an undo in
+        progress, and None for a call that has ended.
+        """
         query = "INSERT INTO calls (began_s, workspace, agent, summary, roots, running) VALUES (?, ?, ?, ?, ?, ?)"
         return self.run(query, (time(), workspace, agent, summary, b"\0".join(roots), running)).lastrowid or 0
 
     def update_call(self, call: int, **values: object) -> None:
-        self.run(
-            f"UPDATE calls SET {', '.join(f'{name} = ?' for name in values)} WHERE id = ?", (*values.values(), call)
-        )
+        """Set the given columns of a call."""
+        assignments = ", ".join(f"{column} = ?" for column in values)
+        self.run(f"UPDATE calls SET {assignments} WHERE id = ?", (*values.values(), call))
 
     def add_change(
         self, path: bytes, old: FileVersion, new: FileVersion, authors: dict[int, bool], *, is_history: bool
     ) -> int:
-        """`authors` are the calls that may have made the change, each with whether no person can have made it."""
+        """Insert a change and return its id.
+
+        `authors` maps each call that may have made the change to whether the user is ruled out as its author.
+        """
         query = "INSERT INTO changes VALUES (NULL, ?, ?, ?, ?, ?, ?, NULL)"
         change = self.run(query, (path, *old, *new, is_history)).lastrowid or 0
         for call, is_sure in authors.items():
@@ -194,144 +242,188 @@ class Journal:
         return change
 
     def list_changes(self, calls: Iterable[int], *, with_undone: bool = False) -> list[SavedChange]:
-        """Return the changes of some calls, newest first."""
+        """Return the changes that the given calls may have made, newest first. By default, omit undone changes."""
         ids = ", ".join(map(str, calls))
         query = f"""SELECT id, max(call), path, old_mode, old_content, new_mode, new_content, is_history,
             NOT min(is_sure) OR EXISTS (SELECT 1 FROM authors WHERE change = id AND call NOT IN ({ids}))
             FROM authors JOIN changes ON change = id WHERE call IN ({ids}) AND (? OR undone_by IS NULL)
             GROUP BY id ORDER BY id DESC"""
         rows = self.run(query, (with_undone,))
-        return [SavedChange._make((*row[:3], FileVersion(*row[3:5]), FileVersion(*row[5:7]), *row[7:])) for row in rows]
+        changes = []
+        for change_id, call, path, old_mode, old_content, new_mode, new_content, is_history, is_unclear in rows:
+            old = FileVersion(old_mode, old_content)
+            new = FileVersion(new_mode, new_content)
+            changes.append(SavedChange(change_id, call, path, old, new, is_history, is_unclear))
+        return changes
 
-    def find_last_author(self, path: bytes, but: Iterable[int] = ()) -> str:
-        """Return the agent that changed a path last, apart from some calls; '' for a person or if it is unknown."""
+    def find_last_author(self, path: bytes, ignored_calls: Iterable[int] = ()) -> str:
+        """Return the agent that last changed a path, or '' if it was the user or is unknown."""
+        ignored_ids = ", ".join(map(str, ignored_calls))
         query = f"""SELECT agent FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
-            WHERE path = ? AND call NOT IN ({", ".join(map(str, but))}) ORDER BY change DESC LIMIT 1"""
+            WHERE path = ? AND call NOT IN ({ignored_ids}) ORDER BY change DESC LIMIT 1"""
         return self.read_value(query, path) or ""
 
     # -- contents
 
     def save(self, data: bytes, share: float = 1.0) -> bytes:
-        """Return the id of a content, or UNSAVED if it does not fit into a share of the size limit."""
+        """Store a content and return its id. Return UNSAVED if it is new and `share` of the size limit is used up."""
         content = hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).digest()
-        self._unused.discard(content)
+        self._unused.discard(content)  # an expiry in progress must not delete it now
         if not self.read_value("SELECT 1 FROM contents WHERE id = ?", content):
             if not self.has_room(share):
                 return UNSAVED
-            self.run("INSERT INTO contents VALUES (?, ?)", (content, data := zlib.compress(data, 1)))
-            self.growth += len(data) / self._limits.bytes
+            compressed = zlib.compress(data, level=1)
+            self.run("INSERT INTO contents VALUES (?, ?)", (content, compressed))
+            self.growth += len(compressed) / self._limits.bytes
         return content
 
     def link(self, path: bytes, status: os.stat_result) -> bytes:
-        """Keep a file by a hard link, and return the id of its content, or UNSAVED on another file system."""
-        link = f"{self._links}/{status.st_ino}"
-        with suppress(OSError):  # also if it exists
+        """Keep a file by a hard link and return its content id. Return UNSAVED on failure, as across file systems."""
+        link = f"{self._links_folder}/{status.st_ino}"
+        with suppress(OSError):  # the link may already exist
             os.link(path, link, follow_symlinks=False)
             self.growth += status.st_size / self._limits.bytes
-        return _name_link(status) if os.path.lexists(link) and os.path.samestat(status, os.lstat(link)) else UNSAVED
+        if os.path.lexists(link) and os.path.samestat(status, os.lstat(link)):
+            return _link_content_id(status)
+        return UNSAVED
 
     def read(self, version: FileVersion) -> bytes | None:
-        """Return a copied content, or None if it was thinned out or is damaged."""
+        """Return a version's content, or None if it was never copied, was dropped to save space, or is damaged."""
+        compressed = self.read_value("SELECT data FROM contents WHERE id = ?", version.content)
         with suppress(zlib.error):
-            return zlib.decompress(self.read_value("SELECT data FROM contents WHERE id = ?", version.content) or b"")
+            return zlib.decompress(compressed or b"")
         return None
 
     def find_link(self, version: FileVersion) -> tuple[str, bool]:
-        """Return the link that keeps a large file, or '' if it has expired, and whether it still has this content."""
-        path = f"{self._links}/{int(version.content.split()[0])}"
+        """Return the path of a version's hard link ('' if it has expired), and whether its content is unchanged."""
+        path = f"{self._links_folder}/{_inode_of(version.content)}"
         with suppress(FileNotFoundError):
-            return path, _name_link(os.lstat(path)) == version.content
+            return path, _link_content_id(os.lstat(path)) == version.content
         return "", False
 
     # -- limits
 
     @property
     def is_disk_full(self) -> bool:
-        disk = shutil.disk_usage(f"{self.folder}/{FILE}")  # raises if it was deleted, so that a new process begins anew
+        """Whether the disk's free space has fallen below the reserve."""
+        # This raises if the database was deleted. The process then exits, and the next one creates a new database.
+        disk = shutil.disk_usage(f"{self.folder}/{FILE}")
         return disk.free < min(FREE_BYTES, disk.total * FREE_SHARE) + LOG_BYTES
 
     @property
     def size(self) -> int:
+        """The size of the database in bytes, without the hard links."""
         return int(self.read_value("PRAGMA page_count") * self.read_value("PRAGMA page_size"))
 
     def has_room(self, share: float = 1.0) -> bool:
+        """Return whether the database uses less than `share` of the size limit, and the disk is not full."""
         return self.size < self._limits.bytes * share and not self.is_disk_full
 
     def expire(self) -> Iterator[None]:
-        """Remove calls that are too old. Until there is room, thin out versions, and then remove the oldest calls."""
-        delete = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?"
+        """Enforce the age limit and the size limit. Yields often, so that other requests can run.
+
+        To free space, it first drops intermediate versions of files. When none are left, it deletes the oldest quarter
+        of the calls, repeatedly. Calls younger than `KEPT_S` are never deleted for space.
+        """
+        delete_calls_until = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?"
         now_s = time()
-        self.run(delete, (now_s - self._limits.days * 86_400,))
+        self.run(delete_calls_until, (now_s - self._limits.days * 86_400,))
         yield from self._remove_unused()
-        self._remove_links()
+        self._remove_excess_links()
         while not self.has_room(HISTORY_SHARE):
             rows = self.run("SELECT began_s FROM calls WHERE running IS NULL AND began_s < ?", (now_s - KEPT_S,))
-            times = sorted(rows)
-            thinned = set(self._thin_out())
-            if not (thinned or times):
-                break
-            if not thinned:
-                self.run(delete, times[len(times) // 4])
-            yield from self._remove_unused(thinned)
+            start_times = sorted(began_s for (began_s,) in rows)
+            dropped_contents = self._choose_contents_to_drop()
+            if not dropped_contents:
+                if not start_times:
+                    break
+                self.run(delete_calls_until, (start_times[len(start_times) // 4],))
+            yield from self._remove_unused(dropped_contents)
 
-    def _thin_out(self) -> Iterator[bytes]:
-        """Return every second version of the files that take too much room. The first and the last stay."""
-        for _, rows in groupby(self.run(_REPLACED).fetchall(), key=lambda row: row[0]):
-            _, contents, sizes = zip(*rows, strict=True)
-            if sum(sizes) > self._limits.bytes * GROWTH_SHARE:
-                yield from contents[1:-1:2]
+    def _choose_contents_to_drop(self) -> set[bytes]:
+        """Return every second old content of each file whose history is too large, sparing its first and last."""
+        contents_by_path: dict[bytes, list[bytes]] = {}
+        bytes_by_path: dict[bytes, int] = {}
+        for path, content, size in self.run(_DROPPABLE_CONTENTS):
+            contents_by_path.setdefault(path, []).append(content)
+            bytes_by_path[path] = bytes_by_path.get(path, 0) + size
+        dropped: set[bytes] = set()
+        for path, contents in contents_by_path.items():
+            if bytes_by_path[path] > self._limits.bytes * GROWTH_SHARE:
+                dropped.update(contents[1:-1:2])
+        return dropped
 
-    def _remove_links(self) -> None:
-        """Remove the oldest links that do not fit. The last version of a path that was deleted just now stays."""
+    def _remove_excess_links(self) -> None:
+        """Remove hard links to deleted files, oldest first, until the rest fit into the size limit.
+
+        The last version of a recently deleted file is removed only if the disk is full.
+        """
         query = f"SELECT old_content, max(id) FROM changes WHERE length(old_content) > {HASH_BYTES} GROUP BY path"
-        last = {int(content.split()[0]) for content, _ in self.run(query)}
-        # A link takes space only after its file was deleted, which set its ctime.
-        deleted = [each.stat() for each in os.scandir(self._links) if each.stat().st_nlink == 1]
-        excess = self.size + sum(each.st_size for each in deleted) - self._limits.bytes * FIRST_SCAN_SHARE
-        for each in sorted(deleted, key=lambda each: each.st_ctime):
-            is_kept = each.st_ino in last and each.st_ctime > time() - KEPT_S
-            if (excess > 0 and not is_kept) or self.is_disk_full:
-                os.unlink(f"{self._links}/{each.st_ino}")
-                excess -= each.st_size
+        last_version_inodes = {_inode_of(content) for content, _ in self.run(query)}
+        # A link takes up space only after the original file was deleted. Its ctime is the time of that deletion.
+        deleted_files = [entry.stat() for entry in os.scandir(self._links_folder) if entry.stat().st_nlink == 1]
+        used_bytes = self.size + sum(status.st_size for status in deleted_files)
+        excess_bytes = used_bytes - self._limits.bytes * FIRST_SCAN_SHARE
+        for status in sorted(deleted_files, key=lambda status: status.st_ctime):
+            is_protected = status.st_ino in last_version_inodes and status.st_ctime > time() - KEPT_S
+            if (excess_bytes > 0 and not is_protected) or self.is_disk_full:
+                os.unlink(f"{self._links_folder}/{status.st_ino}")
+                excess_bytes -= status.st_size
 
-    def _remove_unused(self, thinned: Iterable[bytes] = ()) -> Iterator[None]:
-        """Yield after each content. One transaction would hold up calls, and need as much room as it frees."""
+    def _remove_unused(self, dropped_contents: Iterable[bytes] = ()) -> Iterator[None]:
+        """Delete the changes, contents and hard links that nothing refers to, and also `dropped_contents`.
+
+        It yields after each content. A single transaction would delay tool calls, and need as much space as it frees.
+        """
         self.run("DELETE FROM changes WHERE id NOT IN (SELECT change FROM authors)")
-        unused = self.run(f"SELECT id FROM contents WHERE id NOT IN ({_USED})")
-        self._unused.update(thinned, (content for (content,) in unused))
+        unused = self.run(f"SELECT id FROM contents WHERE id NOT IN ({_USED_CONTENTS})")
+        self._unused.update(dropped_contents)
+        self._unused.update(content for (content,) in unused)
         while self._unused:
             self.run("DELETE FROM contents WHERE id = ?", (self._unused.pop(),))
             yield
         self.commit()
-        linked = self.run(f"SELECT content FROM ({_USED}) WHERE length(content) > {HASH_BYTES}")
-        for name in set(os.listdir(self._links)) - {str(int(content.split()[0])) for (content,) in linked}:
-            os.unlink(f"{self._links}/{name}")
+        linked = self.run(f"SELECT content FROM ({_USED_CONTENTS}) WHERE length(content) > {HASH_BYTES}")
+        used_links = {str(_inode_of(content)) for (content,) in linked}
+        for name in set(os.listdir(self._links_folder)) - used_links:
+            os.unlink(f"{self._links_folder}/{name}")
 
     def save_again(self, path: bytes) -> bool:
-        """Let later scans save a path that was forgotten, and return whether it was."""
+        """Let future scans save a forgotten path again. Return False if the path was not forgotten."""
         self.forgotten.discard(path)
+        # The next scan restores the marker on the paths that are still forgotten.
         self.run("UPDATE files SET content = ? WHERE content = ?", (UNSAVED, FORGOTTEN))
         return self.run("DELETE FROM forgotten WHERE path = ?", (path,)).rowcount > 0
 
     def forget(self, path: bytes) -> tuple[int, int]:
-        """Erase all versions at and below a path, and save it no more. Return the numbers of files and versions."""
-        changed = "FROM changes WHERE path = :path OR path BETWEEN :first AND :last"
-        rows = [(path, self.get(path)[1]), *self.remove_below(path)]
-        query = f"SELECT path, old_mode, old_content {changed} UNION SELECT path, new_mode, new_content {changed}"
-        rows += [(file, FileVersion(*version)) for file, *version in self.run(query, _range(path))]
-        saved = {(file, version.content) for file, version in rows if version.is_copied or version.is_linked}
-        erased = {content for _, content in saved} - {self.save(b"")}
-        self._define("is_erased", 1, erased.__contains__)
+        """Erase all saved versions at and below a path, and stop saving it. Return the counts of files and versions."""
+        versions = [(path, self.get(path).version), *self.remove_below(path)]
+        in_subtree = "FROM changes WHERE path = :path OR path BETWEEN :first AND :last"
+        query = f"SELECT path, old_mode, old_content {in_subtree} UNION SELECT path, new_mode, new_content {in_subtree}"
+        for file, mode, content in self.run(query, _subtree_parameters(path)):
+            versions.append((file, FileVersion(mode, content)))
+        saved = {(file, version.content) for file, version in versions if version.is_copied or version.is_linked}
+
+        # Erase these contents under every path, since the file may have been copied. An empty file holds no secret.
+        empty_content = self.save(b"")
+        erased = {content for _, content in saved} - {empty_content}
+        self._create_sql_function("is_erased", 1, erased.__contains__)
         self.run("UPDATE files SET content = ? WHERE is_erased(content)", (UNSAVED,))
         for column in ("old_content", "new_content"):
             self.run(f"UPDATE changes SET {column} = ? WHERE is_erased({column})", (FORGOTTEN,))
         self.run("REPLACE INTO forgotten VALUES (?)", (path,))
         self.forgotten.add(path)
-        list(self._remove_unused())
+        for _ in self._remove_unused():  # run it to the end without letting other requests in
+            pass
         self.run("VACUUM")  # `secure_delete` misses the copies that stay in a page after its rows were rearranged
         self.flush()
         return len({file for file, _ in saved}), len(saved)
 
 
-def _name_link(status: os.stat_result) -> bytes:
+def _link_content_id(status: os.stat_result) -> bytes:
+    """Return the content id of a hard-linked file: its inode, padded to `HASH_BYTES`, then its size and mtime."""
     return b"%20d %d %d" % (status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+def _inode_of(link_content_id: bytes) -> int:
+    return int(link_content_id.split()[0])

@@ -1,4 +1,4 @@
-"""What the server and the process of the snapshots exchange, and the replies of the commands `undo.*`."""
+"""The messages between the server and the snapshot process, and the replies of the `undo.*` commands."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ from claudebench.timeouts import DEFAULT_TIMEOUTS
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
 DAMAGED = "damaged"
-"""An empty file in the folder, which shows that the database could not be read and was deleted."""
-# Shares of the size limit. History gives way first, and a change of a saved file is the last to find room.
-HISTORY_SHARE = 0.6
-FIRST_SCAN_SHARE = 0.8
-NEW_FILE_SHARE = 0.9
-CHANGE_SHARE = 0.95
-GROWTH_SHARE = 0.1  # that is added between two expiries; also what the versions of one file may take if room is short
-KEPT_S = 3_600  # the size limit removes no call that is younger
+"""The name of a marker file in the snapshot folder. It shows that a corrupt database was deleted."""
+
+# Thresholds, as shares of the size limit. As the database fills up, the least valuable data is given up first.
+HISTORY_SHARE = 0.6  # above this, expiry drops old versions and calls
+FIRST_SCAN_SHARE = 0.8  # above this, files that have not changed are no longer saved
+NEW_FILE_SHARE = 0.9  # above this, new files are no longer saved
+CHANGE_SHARE = 0.95  # above this, not even changes to saved files are saved
+GROWTH_SHARE = 0.1  # this much growth triggers an expiry; also the allowance for one file's history when space is short
+KEPT_S = 3_600  # calls younger than this are never removed to free space
 
 
 class UndoLimits(msgspec.Struct, frozen=True):
+    """The maximum age and total size of the snapshots."""
+
     days: int
     bytes: int
 
@@ -31,16 +34,16 @@ class CallStart(msgspec.Struct, frozen=True, kw_only=True):
     """A tool call that is about to run. All paths are absolute. Only `directories` can have symbolic links."""
 
     workspace: str
-    agent: str  # its instance
+    agent: str  # the instance id
     summary: str  # with secrets masked
-    files: tuple[str, ...] = ()  # that it names. Without `directories`, it changes no others.
-    directories: tuple[str, ...] = ()  # in which its commands run
-    discarded: tuple[tuple[str, str], ...] = ()  # as in `SharedEffects` of the guard
+    files: tuple[str, ...] = ()  # the files that it names. Without `directories`, it changes no others.
+    directories: tuple[str, ...] = ()  # the working directories of its shell commands
+    discarded: tuple[tuple[str, str], ...] = ()  # (glob, kind) of the files that it deletes or reverts: `SharedEffects`
     runs_git: bool = False
 
 
 class CallSnapshot(msgspec.Struct, frozen=True):
-    """The result of saving before a call. `problem` is why some of what it names was not saved, or ''."""
+    """The result of the snapshot before a call. `problem` is the reason why it is incomplete, or ''."""
 
     problem: str = ""
     is_in_checkout: bool = True
@@ -55,26 +58,26 @@ class EndedCall(msgspec.Struct, frozen=True):
 
 
 class SavedCall(msgspec.Struct, rename="camel", kw_only=True):
-    """A call that has changed a checkout, and the numbers of its files."""
+    """A call that has changed a checkout, with the number of files that it created, changed and deleted."""
 
     id: str
     workspace: str
     instance_id: Annotated[str, Meta(description="The agent; '' for an undo, and for changes outside of any call")]
-    task: Annotated[str, Meta(description="Id of the task of the agent, or ''")]
+    task: Annotated[str, Meta(description="Id of the agent's task, or ''")]
     checkout: str
     summary: Annotated[str, Meta(description="The command line, or the tool and its paths")]
     age_ms: int
     created: int
     changed: int
     deleted: int
-    undone: Annotated[int, Meta(description="How many of these files an undo has taken back")]
+    undone: Annotated[int, Meta(description="How many of these files an undo has reverted")]
     paths: Annotated[list[str], Meta(description="The first 20 of these files, relative to the checkout")]
     history: Annotated[str, Meta(description="The branches, tags and stashes that it has removed, or ''")]
     not_saved: Annotated[str, Meta(description="Why the snapshot before the call is incomplete, or ''")]
 
 
 class SavedCalls(msgspec.Struct):
-    """The newest call is the first."""
+    """A list of calls that have changed a checkout, newest first."""
 
     calls: list[SavedCall]
 
@@ -83,9 +86,9 @@ Action = Literal["restore", "remove", "merge", "history", "skip", "lost"]
 
 
 class UndoStep(msgspec.Struct):
-    """What an undo does with a file, a directory (its path ends with `/`), or a reference of git.
+    """One step of an undo, for a file, a directory (its path ends with `/`) or a git reference.
 
-    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `detail` has the reason.
+    `skip` leaves a file as it is, and `lost` means that its previous content was not saved. `detail` gives the reason.
     """
 
     action: Action
@@ -97,8 +100,8 @@ class UndoStep(msgspec.Struct):
 class UndoPlan(msgspec.Struct, rename="camel", kw_only=True):
     """The steps of an undo: at most 5,000, those that need attention first."""
 
-    calls: Annotated[list[str], Meta(description="The calls that it takes back, newest first")]
-    agents: Annotated[list[str], Meta(description="The agents whose changes it takes back or keeps in a merge")]
+    calls: Annotated[list[str], Meta(description="The calls that it reverts, newest first")]
+    agents: Annotated[list[str], Meta(description="The agents whose changes it reverts or keeps in a merge")]
     workspace: str
     checkout: str
     steps: list[UndoStep]
@@ -108,12 +111,12 @@ class UndoPlan(msgspec.Struct, rename="camel", kw_only=True):
 
 
 class UndoSelection(msgspec.Struct, frozen=True):
-    """What to take back. `leased` has the holder of each leased file, by its absolute path."""
+    """The changes that the user wants to undo."""
 
     workspace: str
-    target: str
-    only: tuple[str, ...] = ()
-    leased: dict[str, str] = {}
+    target: str  # a call, an agent or a task
+    only: tuple[str, ...] = ()  # limits the undo to these files or directories
+    leased: dict[str, str] = {}  # absolute path -> the session that holds the file's lease
 
 
 class UndoDiff(msgspec.Struct, rename="camel"):
@@ -131,10 +134,10 @@ class ForgottenFiles(msgspec.Struct):
 
 
 class UndoStatus(msgspec.Struct, rename="camel", kw_only=True):
-    """The state of the snapshots on the machine of the server. Each of `problems` also says what to do."""
+    """The state of the snapshots on the server's machine. Each entry of `problems` includes a remedy."""
 
     is_on: bool
-    is_local: Annotated[bool, Meta(description="Whether the caller is the user of the server, on its machine")]
+    is_local: Annotated[bool, Meta(description="Whether the caller is the server's user, on the server's machine")]
     folder: str
     bytes: int
     bytes_max: int

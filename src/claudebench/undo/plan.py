@@ -1,8 +1,8 @@
 """Works out what an undo does with each file. It changes nothing in the checkout.
 
-The changes of a file are taken back newest first. What others have changed since is kept by a three-way merge. If
-that is not possible, or the present content could not be saved, the file is left alone. So are the files that depend
-on it: its directory, the other files of its database, and a file to which its content was moved.
+A file's changes are reverted newest first. A three-way merge preserves what others have changed since. If the merge
+conflicts, or the current content could not be saved, the file is skipped. So is everything that depends on it: its
+directory, the other files of its SQLite database, and any file to which its content was moved.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
+from claudebench.undo.authors import session_of_agent
 from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
 
 if TYPE_CHECKING:
@@ -28,293 +29,480 @@ if TYPE_CHECKING:
     from claudebench.undo.scanner import Scanner
 
 MERGE_WITHIN_S = 10
-MOVED_LINES_MIN = 5  # fewer can be in two files by chance
-WRITES = ("restore", "remove", "merge", "history")
-_NOT_SAVED = {
+MOVED_LINES_MIN = 5  # two files can share fewer lines by chance
+WRITES = ("restore", "remove", "merge", "history")  # the actions that change the disk
+HIDDEN = "-"  # the label of a step that is not shown to the user
+_NOT_SAVED_REASONS = {
     EXCLUDED: "is never saved; install or build it again",
     FORGOTTEN: "was erased by `undo forget`",
     UNSAVED: "was not saved",
 }
-_OF_DATABASE = (b"-wal", b"-shm", b"-journal", b"")  # the files of one SQLite database
-_REPOSITORY_PARTS = ((b"/HEAD", b"/objects", b"/refs"), (b"/repo/op_store",))  # of git, and of Jujutsu
-_UNDONE_AGENTS = """SELECT DISTINCT agent FROM authors AS own JOIN changes ON undone_by = own.change
-    JOIN authors ON authors.change = changes.id JOIN calls ON calls.id = authors.call WHERE own.call = ?"""
-_LATER = "SELECT 1 FROM changes WHERE path = ? AND id > ?"
-_CALLS_BELOW = """SELECT DISTINCT call FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
+_SQLITE_SUFFIXES = (b"-wal", b"-shm", b"-journal", b"")
+# A directory that has all entries of one of these layouts is a repository: git's, or Jujutsu's.
+_REPOSITORY_LAYOUTS = ((b"/HEAD", b"/objects", b"/refs"), (b"/repo/op_store",))
+_AGENTS_UNDONE_BY_CALL = """SELECT DISTINCT agent FROM authors AS undo JOIN changes ON undone_by = undo.change
+    JOIN authors ON authors.change = changes.id JOIN calls ON calls.id = authors.call WHERE undo.call = ?"""
+_HAS_LATER_CHANGE = "SELECT 1 FROM changes WHERE path = ? AND id > ?"
+# The calls, other than undos, that changed a file in a range of paths after a given change.
+_LATER_CALLS_IN_RANGE = """SELECT DISTINCT call
+    FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
     WHERE path > ? AND path < ? AND change > ? AND (agent != '' OR summary NOT LIKE 'undo %') AND NOT is_history"""
-_LAST_MODE = f"SELECT old_mode FROM changes WHERE path = ? AND old_mode & {stat.S_IFDIR} ORDER BY id DESC"
-ANYWAY = "to take it back anyway, name it with --only"
-SelectedCalls = dict[int, tuple[str, bytes]]  # the agent and the checkout of each
+_LAST_DIRECTORY_MODE = f"SELECT old_mode FROM changes WHERE path = ? AND old_mode & {stat.S_IFDIR} ORDER BY id DESC"
+_OVERRIDE_HINT = "to revert it anyway, name it with --only"
+
+
+class SelectedCall(NamedTuple):
+    """A call that the user wants to undo."""
+
+    agent: str
+    checkout: bytes
+
+
+SelectedCalls = dict[int, SelectedCall]  # by call id, newest first
 
 
 @dataclass(slots=True)
 class FileStep:
-    """What happens to a path. A `name` replaces it for people, and '-' hides the step."""
+    """The planned action for one path, which takes it from its `current` version to the `target` version."""
 
     action: Action
     path: bytes
-    now: FileVersion
+    current: FileVersion
     target: FileVersion
-    detail: str = ""
-    changes: list[SavedChange] = field(default_factory=list)  # that it takes back
-    name: str = ""
+    detail: str = ""  # an explanation for the user
+    changes: list[SavedChange] = field(default_factory=list)  # the changes that the step reverts, newest first
+    label: str = ""  # shown instead of the path, or HIDDEN
 
     @property
     def writes(self) -> bool:
+        """Whether the step changes the disk."""
         return self.action in WRITES
 
     def skip(self, reason: str) -> None:
+        """Change the step so that it leaves the path alone."""
         self.action = "skip"
         self.detail = reason
 
 
 class UndoPlanner:
-    """`only` has the paths that the person names."""
+    """Plans one undo: chooses an action for every path that the selected calls have changed.
+
+    Attributes:
+        only: the paths that the user named with `--only`. If it is empty, all paths are planned.
+        agents: the agents that the undo affects, and that should be notified. `plan` adds to it.
+        cancelled: changes that need no step, as when a file was created and then deleted. `plan` fills it.
+    """
 
     def __init__(self, journal: Journal, scanner: Scanner, calls: SelectedCalls, selection: UndoSelection) -> None:
         self._journal = journal
         self._scanner = scanner
         self._calls = calls
-        self._leased = selection.leased
+        self._lease_holders = selection.leased
         self._steps: dict[bytes, FileStep] = {}
-        self.cancelled: list[SavedChange] = []  # of files that are as they were before, such as one created and deleted
+        self.cancelled: list[SavedChange] = []
         self.only = {path for name in selection.only for path in self.locate(name)}
-        self.agents = {agent for agent, _ in calls.values()} - {""}
-        for call in calls:  # if it is an undo, it has taken back the work of these
-            self.agents |= {agent for (agent,) in journal.run(_UNDONE_AGENTS, (call,)) if agent}
-        self._sessions = {agent.partition(".")[0] for agent in self.agents}
+        self.agents = {call.agent for call in calls.values() if call.agent}
+        for call_id in calls:  # undoing an undo affects the agents whose work it reverted
+            self.agents |= {agent for (agent,) in journal.run(_AGENTS_UNDONE_BY_CALL, (call_id,)) if agent}
+        self._selected_sessions = {session_of_agent(agent) for agent in self.agents}
 
     def locate(self, name: str) -> set[bytes]:
-        """Return the paths that a name stands for: one in each checkout, with the other files of a database."""
-        paths = {os.path.normpath(os.path.join(root, os.fsencode(name))) for _, root in self._calls.values()}
-        return {file for path in paths for file in _name_database_files(path)}
+        """Resolve a path from `--only` in each selected checkout, and add its possible SQLite companion files."""
+        paths: set[bytes] = set()
+        for call in self._calls.values():
+            path = os.path.normpath(os.path.join(call.checkout, os.fsencode(name)))
+            paths.update(_list_database_files(path))
+        return paths
+
+    def includes(self, path: bytes) -> bool:
+        """Return whether a path passes the `--only` filter."""
+        return not self.only or any(is_within(path, named) for named in self.only)
 
     def plan(self) -> list[FileStep]:
+        """Return all steps of the undo, including the skipped ones."""
         changes = self._journal.list_changes(self._calls)
-        kept = {each.path: "somebody else may have changed it" for each in changes if each.is_unclear}
-        for call, (_, root) in self._calls.items():
-            kept |= self._find_kept(self._journal.list_changes([call]), root)
-        kept |= self._find_used_checkouts(changes)
-        for path, own in sorted(self._select(changes).items(), reverse=True):  # entries before their directory
-            if step := self._plan_file(path, own, kept.get(path, "")):
+        risks = self._find_risks(changes)
+        changes_by_path = self._select_changes(changes)
+        for path in sorted(changes_by_path, reverse=True):  # entries before their directory
+            if step := self._plan_file(path, changes_by_path[path], risks.get(path, "")):
                 self._steps[path] = step
-        for step in self._plan_history(changes) if not self.only else ():
-            self._steps.setdefault(step.path, step)
-        writes = None
-        while writes != (writes := [step for step in self._steps.values() if step.writes]):  # a skip can cause others
+        if not self.only:
+            for step in self._plan_history(changes):
+                self._steps.setdefault(step.path, step)
+
+        # Skipping or adding one step can affect others, so repeat these checks until nothing changes.
+        previous_writes = None
+        while True:
+            writes = [step for step in self._steps.values() if step.writes]
+            if writes == previous_writes:
+                return list(self._steps.values())
             self._keep_databases_whole(writes)
             self._keep_moved_files(writes)
-            self._keep_directories(writes)
-        return [*self._steps.values()]
+            self._plan_directories(writes)
+            previous_writes = writes
 
-    def _select(self, changes: list[SavedChange]) -> dict[bytes, list[SavedChange]]:
-        """Git's own files count if a call has deleted their whole directory, or the person names them."""
-        heads = [each.path for each in changes if history.HEAD.search(each.path) and each.new == ABSENT]
-        of_git = [os.path.dirname(path) for path in heads if not os.path.lexists(path)]
-        of_git += [path for path in self.only if b"/.git/" in path]
-        by_path: dict[bytes, list[SavedChange]] = {}
-        repositories = _find_other_repositories(changes, self._scanner.roots)
-        for each in (each for each in changes if each.is_history or not each.path.startswith(repositories)):
-            is_named = not self.only or any(is_within(each.path, path) for path in self.only)
-            if is_named and (not each.is_history or any(is_within(each.path, path) for path in of_git)):
-                by_path.setdefault(each.path, []).append(each)
-        return by_path
+    def _select_changes(self, changes: list[SavedChange]) -> dict[bytes, list[SavedChange]]:
+        """Return the changes that are reverted file by file, grouped by path.
 
-    def _find_kept(self, changes: list[SavedChange], root: bytes) -> dict[bytes, str]:
-        """Return the files of one call that stay unless the person names them, each with the reason."""
-        files = [each for each in changes if not each.is_history]
-        kept = {}
-        if lost := next((each for each in files if each.new == ABSENT and each.old.content in _NOT_SAVED), None):
-            kept = {each.path: f"may be {_show(lost.path)} under another name" for each in files if each.old == ABSENT}
-        if commit := history.find_left_commit(self._journal, changes, root, b"commit", b"reset"):
-            reason = f"git changed it when c-{changes[0].call} left commit {commit[:7].decode()}"
-            with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # a damaged one raises any error
-                for each in files:
-                    blob = commits.find_blob(os.fsdecode(each.path[len(root) + 1 :]), commit)
-                    if blob == each.old.content.hex() or (blob and not each.old.is_copied):
-                        kept[each.path] = reason
-        return kept
+        Reverting some of a repository's internal files would corrupt it. Files in `.git` are therefore selected only if
+        the whole git directory was deleted or the user named them. Files of other repositories are never selected.
+        """
+        allowed_git_paths = [path for path in self.only if b"/.git/" in path]
+        for change in changes:
+            if change.new == ABSENT and history.HEAD.search(change.path) and not os.path.lexists(change.path):
+                deleted_git_dir = os.path.dirname(change.path)
+                allowed_git_paths.append(deleted_git_dir)
+        other_repositories = _find_other_repositories(changes, self._scanner.roots)
 
-    def _find_used_checkouts(self, changes: list[SavedChange]) -> dict[bytes, str]:
-        """Return the files of the worktrees and clones that the calls have created, if others have worked there."""
-        kept: dict[bytes, str] = {}
-        for made in (each for each in changes if each.path.endswith(b"/.git") and each.old == ABSENT):
-            top = os.path.dirname(made.path)
-            later = {call for (call,) in self._journal.run(_CALLS_BELOW, (top + b"/", top + b"0", made.id))}
-            if later - self._calls.keys():
-                reason = f"somebody else has worked in the checkout {_show(top)}"
-                kept |= {each.path: reason for each in changes if is_within(each.path, top) and each.old == ABSENT}
-        return kept
+        changes_by_path: dict[bytes, list[SavedChange]] = {}
+        for change in changes:
+            if change.is_history:
+                is_allowed = any(is_within(change.path, path) for path in allowed_git_paths)
+            else:
+                is_allowed = not change.path.startswith(other_repositories)
+            if is_allowed and self.includes(change.path):
+                changes_by_path.setdefault(change.path, []).append(change)
+        return changes_by_path
 
-    def _plan_file(self, path: bytes, changes: list[SavedChange], kept: str) -> FileStep | None:
-        now = self._find_present(path)
-        step = FileStep("restore", path, now, now, changes=changes)
-        for new, old in _join(changes):
-            if problem := self._check(old, step):
-                step.action = "lost"
-                step.detail = problem
-                return step
-            target = self._take_back(new, step.target, old)
-            if target is None:
-                step.skip(self._describe_conflict(step))
-                return step
-            if target != old:
-                author = self._journal.find_last_author(path, self._calls)
-                step.action = "merge"
-                step.detail = f"keeps the later change by {author}" if author else "keeps your later change"
-                self.agents |= {author} - {""}
-            step.target = target
-        if step.target == now:
+    def _find_risks(self, changes: list[SavedChange]) -> dict[bytes, str]:
+        """Return the paths that are too risky to revert unless the user names them, each with the reason."""
+        risks = {change.path: "somebody else may have changed it" for change in changes if change.is_unclear}
+        for call_id, call in self._calls.items():
+            call_changes = self._journal.list_changes([call_id])
+            risks |= _find_possible_renames(call_changes)
+            risks |= self._find_files_changed_by_git(call_changes, call.checkout)
+        risks |= self._find_files_in_shared_checkouts(changes)
+        return risks
+
+    def _find_files_changed_by_git(self, changes: list[SavedChange], root: bytes) -> dict[bytes, str]:
+        """Return the files that git replaced when one call moved HEAD, as in `git switch`, each with a reason to skip.
+
+        An undo does not move HEAD back, so reverting these files would mix two commits in the checkout.
+        """
+        commit = history.find_previous_head(self._journal, changes, root, ignored_commands=(b"commit", b"reset"))
+        if not commit:
+            return {}
+        risks = {}
+        reason = f"git changed it when c-{changes[0].call} left commit {commit[:7].decode()}"
+        with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # damage can raise any error
+            for change in changes:
+                if change.is_history:
+                    continue
+                blob = commits.find_blob(os.fsdecode(change.path[len(root) + 1 :]), commit)
+                matched_commit = blob == change.old.content.hex()  # both are '' if the file did not exist
+                cannot_compare = bool(blob) and not change.old.is_copied
+                if matched_commit or cannot_compare:
+                    risks[change.path] = reason
+        return risks
+
+    def _find_files_in_shared_checkouts(self, changes: list[SavedChange]) -> dict[bytes, str]:
+        """Return the files of newly created worktrees and clones that others have since worked in, with a reason."""
+        risks = {}
+        creations = [change for change in changes if change.old == ABSENT]
+        for creation in creations:
+            if not creation.path.endswith(b"/.git"):
+                continue
+            checkout = os.path.dirname(creation.path)
+            # "0" follows "/" in ASCII, so this range covers all paths below the checkout.
+            rows = self._journal.run(_LATER_CALLS_IN_RANGE, (checkout + b"/", checkout + b"0", creation.id))
+            other_calls = {call_id for (call_id,) in rows} - self._calls.keys()
+            if other_calls:
+                reason = f"somebody else has worked in the checkout {_display_name(checkout)}"
+                risks.update({change.path: reason for change in creations if is_within(change.path, checkout)})
+        return risks
+
+    def _plan_file(self, path: bytes, changes: list[SavedChange], risk: str) -> FileStep | None:
+        """Return the step that reverts a path's changes, or None if the path already has the resulting version.
+
+        `risk` is a reason to skip the path unless the user named it, or ''.
+        """
+        current = self._find_current_version(path)
+        step = FileStep("restore", path, current, target=current, changes=changes)
+        self._compute_target(step)
+        if not step.writes:
+            return step
+        if step.target == current:
             self.cancelled += changes
             return None
-        step.action, step.detail = "remove" if step.target == ABSENT else step.action, kept or step.detail
-        holder = self._leased.get(os.fsdecode(path))
-        if holder and holder not in self._sessions and now != ABSENT:
+        if step.target == ABSENT:
+            step.action = "remove"
+        if risk:
+            step.detail = risk
+
+        holder = self._lease_holders.get(os.fsdecode(path))
+        if holder and holder not in self._selected_sessions and current != ABSENT:
             step.skip(f"{holder} is changing it; repeat the undo when it has finished")
-        elif kept and not self.only:
-            step.skip(f"{kept}; {ANYWAY}")
-        elif now.content in _NOT_SAVED:
+        elif risk and not self.only:
+            step.skip(f"{risk}; {_OVERRIDE_HINT}")
+        elif current.content in _NOT_SAVED_REASONS:
             step.skip("its present content is not saved, so it would be lost")
         elif holder:
             self.agents.add(holder)
         return step
 
-    def _find_present(self, path: bytes) -> FileVersion:
-        """Return the version of a path. It counts as not saved where no scan looks, or if it has changed just now."""
+    def _compute_target(self, step: FileStep) -> None:
+        """Revert the step's changes one by one in `step.target`, which starts as the file's current version.
+
+        The action becomes `lost` if an old version is unavailable, `skip` on a conflict, and `merge` if somebody's
+        later change is preserved.
+        """
+        for change in _squash_consecutive(step.changes):
+            if problem := self._check_restorable(change.old, step):
+                step.action = "lost"
+                step.detail = problem
+                return
+            target = self._revert(step.target, change.old, change.new)
+            if target is None:
+                step.skip(self._describe_conflict(step))
+                return
+            if target != change.old:
+                step.action = "merge"
+                if author := self._journal.find_last_author(step.path, ignored_calls=self._calls):
+                    step.detail = f"keeps the later change by {author}"
+                    self.agents.add(author)
+                else:
+                    step.detail = "keeps your later change"
+            step.target = target
+
+    def _find_current_version(self, path: bytes) -> FileVersion:
+        """Return a path's current version. If the disk differs from the journal, return an UNSAVED file."""
         if not is_real_directory(os.path.dirname(path)):
             return ABSENT
+        last_seen = self._journal.get(path).version
         with suppress(OSError):
-            if self._scanner.is_unchanged(path, seen := self._journal.get(path)[1]):
-                return seen
+            if self._scanner.is_unchanged(path, last_seen):
+                return last_seen
         return FileVersion(stat.S_IFREG, UNSAVED)
 
-    def _check(self, old: FileVersion, step: FileStep) -> str:
-        """Return why a former version cannot come back, or ''."""
-        if old.is_directory and step.now.is_directory:
+    def _check_restorable(self, old: FileVersion, step: FileStep) -> str:
+        """Return why an old version cannot be restored, or '' if it can. May add a caveat to `step.detail`."""
+        if old.is_directory and step.current.is_directory:
             return ""
+        if old.is_copied and self._journal.read(old) is None:
+            return "was thinned out or is damaged"
         if not old.is_linked:
-            is_damaged = old.is_copied and self._journal.read(old) is None
-            return "was thinned out or is damaged" if is_damaged else _NOT_SAVED.get(old.content, "")
+            return _NOT_SAVED_REASONS.get(old.content, "")
+
         link, is_intact = self._journal.find_link(old)
-        if link and not is_intact and step.now == ABSENT:
-            step.detail = "as it was when it was deleted"
-        elif not is_intact:
-            return "is larger than 10 MB, and was changed in place" if link else "has made room for newer snapshots"
+        if not link:
+            return "has made room for newer snapshots"
+        if not is_intact:
+            if step.current != ABSENT:
+                return "is larger than 10 MB, and was changed in place"
+            step.detail = "as it was when it was deleted"  # a later version is better than no file
         return ""
 
-    def _take_back(self, new: FileVersion, now: FileVersion, old: FileVersion) -> FileVersion | None:
-        """Return `now` without the change from `old` to `new`, or None for a conflict."""
-        if now in (new, old) or (now == ABSENT and new.is_directory != old.is_directory):
-            return old  # the latter also finishes an undo that was killed while it replaced a directory
-        if not stat.S_IFMT(new.mode) == stat.S_IFMT(now.mode) == stat.S_IFMT(old.mode):
-            return now if now.is_directory and (old.is_directory or old == ABSENT) else None
-        mode = old.mode if now.mode == new.mode else now.mode
-        if now.is_directory or old.content in (new.content, now.content):
-            return FileVersion(mode, now.content)
-        content = old.content if now.content == new.content else self._merge(now, new, old)
-        return FileVersion(mode, content) if content and content != UNSAVED else None
+    def _revert(self, current: FileVersion, old: FileVersion, new: FileVersion) -> FileVersion | None:
+        """Return `current` without the change from `old` to `new`, or None if a later change conflicts."""
+        # An undo that is killed while it swaps a file and a directory leaves neither of them.
+        may_be_half_replaced = current == ABSENT and new.is_directory != old.is_directory
+        if current in (new, old) or may_be_half_replaced:
+            return old
 
-    def _merge(self, *versions: FileVersion) -> bytes:
-        """Merge copies with git, which finds no repository and reads no settings. Return b'' for a conflict."""
-        texts = [self._journal.read(each) for each in versions]
-        if None in texts or not stat.S_ISREG(versions[0].mode):
+        have_same_type = stat.S_IFMT(new.mode) == stat.S_IFMT(current.mode) == stat.S_IFMT(old.mode)
+        if not have_same_type:
+            directory_can_stay = current.is_directory and (old.is_directory or old == ABSENT)
+            return current if directory_can_stay else None
+
+        # The mode and the content are reverted separately. A later change to either one is preserved.
+        mode = old.mode if current.mode == new.mode else current.mode
+        if current.is_directory or old.content in (new.content, current.content):
+            return FileVersion(mode, current.content)
+        content = old.content if current.content == new.content else self._merge(current, new, old)
+        if not content or content == UNSAVED:
+            return None
+        return FileVersion(mode, content)
+
+    def _merge(self, current: FileVersion, base: FileVersion, other: FileVersion) -> bytes:
+        """Apply the difference between `base` and `other` to `current` with a three-way merge, and save the result.
+
+        Return its content id, UNSAVED if it does not fit, or b'' if the versions cannot be merged.
+        """
+        texts = {
+            "current": self._journal.read(current),
+            "base": self._journal.read(base),
+            "other": self._journal.read(other),
+        }
+        if None in texts.values() or not stat.S_ISREG(current.mode):
             return b""
-        variables = {"PATH": os.environ.get("PATH", os.defpath), "GIT_DIR": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
+        # In this environment, git finds no repository and reads no configuration.
+        environment = {"PATH": os.environ.get("PATH", os.defpath), "GIT_DIR": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
         with suppress(OSError, subprocess.SubprocessError), TemporaryDirectory(dir=self._journal.folder) as folder:
-            for name, text in zip("abc", texts, strict=True):
+            for name, text in texts.items():
                 Path(folder, name).write_bytes(text or b"")
-            command = ("git", "merge-file", "--stdout", "a", "b", "c")
-            ended = subprocess.run(  # noqa: S603 - a fixed command
-                command, cwd=folder, env=variables, capture_output=True, check=True, timeout=MERGE_WITHIN_S
+            command = ("git", "merge-file", "--stdout", "current", "base", "other")
+            merged = subprocess.run(  # noqa: S603 - a fixed command
+                command, cwd=folder, env=environment, capture_output=True, check=True, timeout=MERGE_WITHIN_S
             )
-            return self._journal.save(ended.stdout)
+            return self._journal.save(merged.stdout)
         return b""
 
     def _describe_conflict(self, step: FileStep) -> str:
-        author = self._journal.find_last_author(step.path, self._calls) or "you"
-        if step.changes[0].new.content == FORGOTTEN:
+        """Explain to the user which later change prevents a step."""
+        author = self._journal.find_last_author(step.path, ignored_calls=self._calls) or "you"
+        after_calls = step.changes[0].new
+        before_calls = step.changes[-1].old
+        if after_calls.content == FORGOTTEN:
             return "its saved content was erased by `undo forget`"
-        if ABSENT in (step.now, step.changes[0].new):
-            return f"{author} {'deleted it later' if step.now == ABSENT else 'created it again'}"
-        is_text = step.changes[-1].old.is_copied and b"\0" not in (self._journal.read(step.now) or b"\0")
-        return f"{author} changed {'the same lines' if is_text else 'it later'}"
+        if step.current == ABSENT:
+            return f"{author} deleted it later"
+        if after_calls == ABSENT:
+            return f"{author} created it again"
+        if before_calls.is_copied:
+            data = self._journal.read(step.current)
+            if data and b"\0" not in data:  # a text file
+                return f"{author} changed the same lines"
+        return f"{author} changed it later"
 
     def _keep_databases_whole(self, writes: list[FileStep]) -> None:
-        """A database beside the write-ahead log of another version would be damaged."""
+        """Skip a file of an SQLite database if another of its files would stay at a newer version.
+
+        A write-ahead log from a different version would corrupt the database.
+        """
         for step in writes:
-            for path in _name_database_files(step.path) if step.changes else ():
-                has_changed = os.path.isfile(path) and self._journal.read_value(_LATER, path, step.changes[0].id)
-                if not self._steps[path].writes if path in self._steps else has_changed:
+            if not step.changes:
+                continue
+            newest_change_id = step.changes[0].id
+            for path in _list_database_files(step.path):
+                stays_newer = False
+                if path in self._steps:
+                    stays_newer = not self._steps[path].writes
+                elif os.path.isfile(path):
+                    stays_newer = bool(self._journal.read_value(_HAS_LATER_CHANGE, path, newest_change_id))
+                if stays_newer:
                     step.skip("the other files of this database have changed, or it is open")
 
     def _keep_moved_files(self, writes: list[FileStep]) -> None:
-        """If content cannot go back to its former file, the file that has it now has the only copy."""
-        staying = [change for step in self._steps.values() if not step.writes for change in step.changes]
-        moved = []
-        for change in staying if writes else ():
-            old = self._read_lines(change.old)
-            if len(lines := old - self._read_lines(change.new)) >= min(len(old), MOVED_LINES_MIN):
-                moved.append((change.path, lines))
-        missing = {line for _, lines in moved for line in lines}
-        for step in (each for each in writes if missing and each.now != ABSENT):
-            found = (self._read_lines(step.now) - self._read_lines(step.target)) & missing
-            if found and (path := next((path for path, lines in moved if len(lines & found) > len(lines) / 2), None)):
-                step.skip(f"has content of {_show(path)}, which cannot go back; {ANYWAY}")
+        """Skip the steps that would delete the only copy of moved content.
+
+        If a call moved lines from file A to file B, and A cannot be restored, then B must keep these lines. A step is
+        skipped if it would delete more than half of the lines that such a file A has lost.
+        """
+        if not writes:
+            return
+        sources = self._find_unrestored_lines()
+        all_unrestored = {line for _, lines in sources for line in lines}
+        if not all_unrestored:
+            return
+        for step in writes:
+            if step.current == ABSENT:
+                continue
+            deleted_lines = self._read_lines(step.current) - self._read_lines(step.target)
+            endangered_lines = deleted_lines & all_unrestored
+            if not endangered_lines:
+                continue
+            for source, lines in sources:
+                if len(lines & endangered_lines) > len(lines) / 2:
+                    step.skip(f"has content of {_display_name(source)}, which cannot be restored; {_OVERRIDE_HINT}")
+                    break
+
+    def _find_unrestored_lines(self) -> list[tuple[bytes, set[bytes]]]:
+        """Return the path and the removed lines of each change that the undo leaves in place, except small edits."""
+        unrestored = []
+        for step in self._steps.values():
+            if step.writes:
+                continue
+            for change in step.changes:
+                old_lines = self._read_lines(change.old)
+                removed_lines = old_lines - self._read_lines(change.new)
+                if len(removed_lines) >= min(len(old_lines), MOVED_LINES_MIN):
+                    unrestored.append((change.path, removed_lines))
+        return unrestored
 
     def _read_lines(self, version: FileVersion) -> set[bytes]:
-        return {version.content} if version.is_linked else set((self._journal.read(version) or b"").splitlines())
+        """Return a version's distinct lines. A hard-linked file is not read: its id serves as its only line."""
+        if version.is_linked:
+            return {version.content}
+        data = self._journal.read(version) or b""
+        return set(data.splitlines())
 
-    def _keep_directories(self, writes: list[FileStep]) -> None:
-        """Each file needs its directory, and a directory stays while anything is in it."""
-        needed = {os.path.dirname(step.path) for step in writes if step.target != ABSENT}
-        for path in needed - self._steps.keys():
-            if not is_real_directory(path) and self._find_present(path) == ABSENT:
-                target = FileVersion(self._journal.read_value(_LAST_MODE, path) or stat.S_IFDIR | 0o755, LISTED)
-                self._steps[path] = FileStep("restore", path, ABSENT, target, name="-" * (b"/.git/" in path))
+    def _plan_directories(self, writes: list[FileStep]) -> None:
+        """Add steps for missing parent directories. Skip steps that have no parent or remove a non-empty directory."""
+        needed_directories = {os.path.dirname(step.path) for step in writes if step.target != ABSENT}
+        for path in needed_directories - self._steps.keys():
+            if not is_real_directory(path) and self._find_current_version(path) == ABSENT:
+                mode = self._journal.read_value(_LAST_DIRECTORY_MODE, path) or (stat.S_IFDIR | 0o755)
+                label = HIDDEN if b"/.git/" in path else ""
+                self._steps[path] = FileStep("restore", path, ABSENT, FileVersion(mode, LISTED), label=label)
+
         for step in writes:
-            parent = self._steps.get(directory := os.path.dirname(step.path))
-            if not (is_real_directory(directory) or (parent and parent.writes and parent.target.is_directory)):
-                step.skip(f"its directory {_show(directory)} was replaced or deleted later")
-            if step.now.is_directory and not step.target.is_directory:
-                names = self._journal.list_signatures(step.path)
-                entries = [self._steps.get(b"%b/%b" % (step.path, name)) for name in names]
-                if step.path in needed or not all(each and each.action == "remove" for each in entries):
-                    step.skip("has other files now")
+            parent = os.path.dirname(step.path)
+            parent_step = self._steps.get(parent)
+            restores_parent = parent_step is not None and parent_step.writes and parent_step.target.is_directory
+            if not is_real_directory(parent) and not restores_parent:
+                step.skip(f"its directory {_display_name(parent)} was replaced or deleted later")
+            removes_directory = step.current.is_directory and not step.target.is_directory
+            if removes_directory and (step.path in needed_directories or not self._removes_all_entries(step.path)):
+                step.skip("has other files now")
+
+    def _removes_all_entries(self, directory: bytes) -> bool:
+        """Return whether the plan removes every known entry of a directory."""
+        for name in self._journal.list_signatures(directory):
+            step = self._steps.get(directory + b"/" + name)
+            if step is None or step.action != "remove":
+                return False
+        return True
 
     def _plan_history(self, changes: list[SavedChange]) -> Iterator[FileStep]:
-        lost = list(history.find_lost_references(self._journal, changes))
-        for reference in lost:
-            for at, (name, data) in enumerate(reference.files.items()):
-                path = b"%b/%b" % (reference.git, name)
-                shown = "-" if at else reference.name
+        """Yield the steps that restore lost branches, tags, stashes and git objects."""
+        lost_references = list(history.find_lost_references(self._journal, changes))
+        for reference in lost_references:
+            for index, (name, data) in enumerate(reference.files.items()):
+                path = reference.git_dir + b"/" + name
+                label = reference.name if index == 0 else HIDDEN  # show each reference once
                 target = FileVersion(stat.S_IFREG | 0o644, self._journal.save(data))
-                yield FileStep("history", path, self._find_present(path), target, reference.detail, name=shown)
-        for change in history.find_lost_objects(self._journal, changes, lost):
+                yield FileStep("history", path, self._find_current_version(path), target, reference.detail, label=label)
+        for change in history.find_lost_objects(self._journal, changes, lost_references):
             yield FileStep("restore", change.path, ABSENT, change.old, changes=[change])
 
 
+def _find_possible_renames(changes: list[SavedChange]) -> dict[bytes, str]:
+    """Return the paths that one call created if it also deleted something unsaved, each with a reason to skip.
+
+    The call may have renamed the unsaved file. Removing the new path would then destroy the only copy.
+    """
+    file_changes = [change for change in changes if not change.is_history]
+    created_paths = [change.path for change in file_changes if change.old == ABSENT]
+    for change in file_changes:
+        if change.new == ABSENT and change.old.content in _NOT_SAVED_REASONS:
+            return dict.fromkeys(created_paths, f"may be {_display_name(change.path)} under another name")
+    return {}
+
+
 def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> tuple[bytes, ...]:
-    """Return the repositories not named `.git` in which changes were made. Taking some back would damage them."""
-    directories = set(roots)
-    deleted = {each.path for each in changes if each.new == ABSENT}
-    for path in (each.path for each in changes if not each.is_history):
-        while (path := os.path.dirname(path)) not in directories:  # a worktree can be inside of its repository
-            directories.add(path)
-    return tuple(
-        directory + b"/"
-        for directory in directories - roots
-        for parts in _REPOSITORY_PARTS
-        if all(os.path.lexists(path := directory + part) and path not in deleted for part in parts)
-    )
-
-
-def _join(changes: list[SavedChange]) -> list[tuple[FileVersion, FileVersion]]:
-    """Return the new and old version of each change, newest first. Changes that follow each other count as one."""
-    joined: list[tuple[FileVersion, FileVersion]] = []
+    """Return the path prefixes of the bare git repositories and Jujutsu stores that contain changed files."""
+    # Collect each change's ancestors. Stop at a checkout's root, because a worktree can be inside its bare repository.
+    visited = set(roots)
     for change in changes:
-        follows = joined and joined[-1][1] == change.new
-        joined.append((joined.pop()[0] if follows else change.new, change.old))
-    return [(new, old) for new, old in joined if new != old or old.content in _NOT_SAVED]
+        if change.is_history:
+            continue
+        directory = os.path.dirname(change.path)
+        while directory not in visited:
+            visited.add(directory)
+            directory = os.path.dirname(directory)
+
+    deleted_paths = {change.path for change in changes if change.new == ABSENT}
+    prefixes = []
+    for directory in visited - roots:
+        for layout in _REPOSITORY_LAYOUTS:
+            required_paths = [directory + entry for entry in layout]
+            if all(os.path.lexists(path) and path not in deleted_paths for path in required_paths):
+                prefixes.append(directory + b"/")
+    return tuple(prefixes)
+
+
+def _squash_consecutive(changes: list[SavedChange]) -> list[SavedChange]:
+    """Combine one path's consecutive changes (newest first): A -> B and B -> C become A -> C.
+
+    A result A -> A is dropped, unless A was not saved: two unsaved versions look equal but may differ.
+    """
+    squashed: list[SavedChange] = []
+    for change in changes:
+        if squashed and squashed[-1].old == change.new:
+            squashed[-1] = squashed[-1]._replace(old=change.old)
+        else:
+            squashed.append(change)
+    return [change for change in squashed if change.new != change.old or change.old.content in _NOT_SAVED_REASONS]
 
 
 def is_real_directory(path: bytes) -> bool:
@@ -322,10 +510,11 @@ def is_real_directory(path: bytes) -> bool:
     return os.path.isdir(path) and os.path.realpath(path) == path
 
 
-def _name_database_files(path: bytes) -> list[bytes]:
-    database = next(path.removesuffix(end) for end in _OF_DATABASE if path.endswith(end))
-    return [database + end for end in _OF_DATABASE]
+def _list_database_files(path: bytes) -> list[bytes]:
+    """Return the paths that would form one SQLite database with `path`, including itself. They need not exist."""
+    database = next(path.removesuffix(suffix) for suffix in _SQLITE_SUFFIXES if path.endswith(suffix))
+    return [database + suffix for suffix in _SQLITE_SUFFIXES]
 
 
-def _show(path: bytes) -> str:
+def _display_name(path: bytes) -> str:
     return os.path.basename(path).decode(errors="replace")

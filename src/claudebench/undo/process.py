@@ -1,7 +1,7 @@
-"""The process of the snapshots: reads requests from its standard input, and lets them take turns.
+"""The snapshot process: reads requests from standard input, runs them in turns, and replies on standard output.
 
-Each message is a pickle after its length. An unexpected error, such as a full disk, ends the process. What was not
-committed is then undone by SQLite, and the next process scans each checkout anew.
+Each message is a length-prefixed pickle. An unexpected error, such as a full disk, ends the process. SQLite then rolls
+back the open transaction, and the next process scans every checkout again.
 """
 
 from __future__ import annotations
@@ -21,69 +21,80 @@ from claudebench.undo.journal import FILE, Journal
 from claudebench.undo.model import DAMAGED, GROWTH_SHARE, KEPT_S
 from claudebench.undo.requests import UndoRequests
 
-TURN_S = 0.005
+TURN_S = 0.005  # how long one job runs before the next gets its turn
 EXPIRE_EVERY_S = 600.0
-EXPIRE_IF_FULL_S = 30.0
-IDLE_S = KEPT_S + 2 * EXPIRE_EVERY_S  # then the process ends: no call is running, and the size limit is met
-_DAMAGE = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+EXPIRE_IF_FULL_S = 30.0  # the interval between expiries while the disk is full
+IDLE_S = KEPT_S + 2 * EXPIRE_EVERY_S  # the idle time before exit: by then no call runs, and the size limit is met
+_CORRUPTION_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
-def _answer(journal: Journal, work: UndoRequests, requests: Connection, replies: Connection) -> Iterator[None]:
-    number, name, arguments, options = requests.recv()
+def _handle_request(
+    journal: Journal, handlers: UndoRequests, requests: Connection, replies: Connection
+) -> Iterator[None]:
+    """Read one request, run the method that it names, and send the result or error. Yields whenever the method does."""
+    request_id, method, arguments, options = requests.recv()
     try:
-        result = getattr(work, name)(*arguments, **options)
-        result = (yield from result) if isinstance(result, Generator) else result
+        result = getattr(handlers, method)(*arguments, **options)
+        if isinstance(result, Generator):
+            result = yield from result
     except ClaudeBenchError as error:
         result = error
     journal.commit()
-    replies.send((number, result))
+    replies.send((request_id, result))
 
 
-def _serve(journal: Journal, work: UndoRequests, requests: Connection, replies: Connection) -> None:
-    """A new request has the next turn, and most need no second one."""
-    jobs = work.background
-    expired_s = monotonic() - EXPIRE_EVERY_S
-    used_s = monotonic()
-    while jobs or monotonic() - used_s < IDLE_S:
-        if select([requests], [], [], 0 if jobs else EXPIRE_IF_FULL_S)[0]:
-            jobs.insert(0, _answer(journal, work, requests, replies))
-            used_s = monotonic()
-        every_s = EXPIRE_IF_FULL_S if journal.is_disk_full else EXPIRE_EVERY_S
-        if journal.growth > GROWTH_SHARE or monotonic() - expired_s > every_s:
-            jobs.append(work.expire())
-            expired_s = monotonic()
+def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, replies: Connection) -> None:
+    """Run requests, background scans and expiries round-robin, until no request has arrived for `IDLE_S`."""
+    jobs = handlers.background  # the handlers append to this list too
+    last_expiry_s = monotonic() - EXPIRE_EVERY_S
+    last_request_s = monotonic()
+    while jobs or monotonic() - last_request_s < IDLE_S:
+        timeout_s = 0 if jobs else EXPIRE_IF_FULL_S
+        readable, _, _ = select([requests], [], [], timeout_s)
+        if readable:  # a new request goes first, because most finish in one turn
+            jobs.insert(0, _handle_request(journal, handlers, requests, replies))
+            last_request_s = monotonic()
+
+        expiry_interval_s = EXPIRE_IF_FULL_S if journal.is_disk_full else EXPIRE_EVERY_S
+        if journal.growth > GROWTH_SHARE or monotonic() - last_expiry_s > expiry_interval_s:
+            jobs.append(handlers.expire())
+            last_expiry_s = monotonic()
             journal.growth = 0
+
         if jobs:
             job = jobs.pop(0)
-            until_s = monotonic() + TURN_S
-            if any(monotonic() > until_s for _ in job):
-                jobs.append(job)
+            turn_end_s = monotonic() + TURN_S
+            for _ in job:
+                if monotonic() > turn_end_s:
+                    jobs.append(job)
+                    break
             journal.commit()
 
 
 def main() -> None:
-    """Serve until the server closes the standard input. The first message has the folder, the limits and tokens."""
+    """Serve requests until the server closes standard input or the process is idle. Delete a corrupt database."""
     requests = Connection(0, writable=False)
     replies = Connection(1, readable=False)
-    folder, limits, tokens = requests.recv()
-    os.umask(0o022)  # for directories that an undo has to add. The folder protects the snapshots.
+    folder, limits, running_tokens = requests.recv()
+    os.umask(0o022)  # for directories that an undo creates; the folder's own mode keeps the snapshots private
     folder.mkdir(mode=0o700, exist_ok=True)
     folder.chmod(0o700)
-    fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)  # the process of a killed server may still be ending
-    for left in folder.glob("tmp*"):  # of a merge
-        shutil.rmtree(left)
+    fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)  # a killed server's snapshot process may still be running
+    for leftover in folder.glob("tmp*"):  # from an interrupted merge
+        shutil.rmtree(leftover)
     try:
         (folder / FILE).touch(0o600)
         journal = Journal(str(folder), limits)
-        work = UndoRequests(journal, limits)
-        work.resume(tokens)
-        _serve(journal, work, requests, replies)
+        handlers = UndoRequests(journal, limits)
+        handlers.resume(running_tokens)
+        _serve(journal, handlers, requests, replies)
     except (EOFError, BrokenPipeError):
         return
     except sqlite3.DatabaseError as error:
-        if getattr(error, "sqlite_errorcode", 0) & 0xFF in _DAMAGE:
-            for each in folder.glob(f"{FILE}*"):  # a copy would keep secrets that nothing can erase
-                each.unlink()
+        primary_code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+        if primary_code in _CORRUPTION_CODES:
+            for file in folder.glob(f"{FILE}*"):  # keep no backup: `undo forget` could not erase secrets from it
+                file.unlink()
             (folder / DAMAGED).touch(0o600)
         sys.exit(f"{folder / FILE}: {error}")
 

@@ -1,6 +1,6 @@
-"""The requests that the process of the snapshots serves.
+"""The requests that the snapshot process serves.
 
-Each method is a generator. Between two of its steps other requests take their turn, and the journal is committed.
+Methods that can take long are generators. At each `yield`, the process may commit the journal and run other requests.
 """
 
 from __future__ import annotations
@@ -9,42 +9,78 @@ import os
 import re
 from contextlib import closing
 from difflib import unified_diff
-from itertools import islice, takewhile
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
-from claudebench.undo.authors import ChangeAuthors, RunningCall
+from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
-from claudebench.undo.plan import WRITES, SelectedCalls, UndoPlanner
+from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlanner
 from claudebench.undo.scanner import Scanner
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from claudebench.undo.journal import FileVersion, Journal
+    from claudebench.undo.journal import FileVersion, Journal, SavedChange
 
-PATHS_MAX = 20
+PATHS_MAX = 20  # paths listed for each call
 DIFF_BYTES_MAX = 1_000_000
 DIFF_LINES_MAX = 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
 DISK_FULL = "the disk of the snapshots is nearly full"
-EXCLUDE = "put a file CACHEDIR.TAG into directories that need no undo"
-LATE_CALLS_MIN = 30  # fewer are usual during the first snapshot
+EXCLUDE_HINT = "put a file CACHEDIR.TAG into directories that need no undo"
+LATE_CALLS_MIN = 30  # per hour, before it is reported as a problem; some late calls are normal during the first scan
 _NO_NEWLINE = "\n\\ No newline at end of file\n"
-_OF_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
+# A target is a call in any workspace, or a task or an agent with its subagents. '' matches every target or workspace.
+_MATCHES_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
     AND (:target IN ('', task, agent) OR agent BETWEEN :target || '.' AND :target || '.~'))"""
-_COUNTS = """SELECT count(*) FILTER (WHERE old_mode = 0), count(*) FILTER (WHERE old_mode AND new_mode),
+# The numbers of created, changed, deleted and undone files.
+_SELECT_COUNTS = """SELECT count(*) FILTER (WHERE old_mode = 0), count(*) FILTER (WHERE old_mode AND new_mode),
     count(*) FILTER (WHERE new_mode = 0), count(undone_by)"""
-_FILES = "FROM authors JOIN changes ON change = id WHERE call = ? AND NOT is_history AND (old_mode | new_mode) & 32768"
+# A call's changes outside `.git`. The mode bit 32768 is set for files and symbolic links, but not for directories.
+_FROM_CHANGED_FILES = """FROM authors JOIN changes ON change = id
+    WHERE call = ? AND NOT is_history AND (old_mode | new_mode) & 32768"""
+
+
+class JournalCallRow(NamedTuple):
+    """A row of the journal's `calls` table. The fields are named after its columns."""
+
+    id: int
+    began_s: float
+    roots: bytes  # separated by null bytes
+    workspace: str
+    agent: str
+    task: str
+    summary: str
+    history: str
+    not_saved: str
+
+    @property
+    def checkout(self) -> bytes:
+        """The call's main checkout, which is its first root."""
+        return self.roots.partition(b"\0")[0]
+
+
+_SELECT_CALLS = f"SELECT {', '.join(JournalCallRow._fields)} FROM calls"
+
+
+class UndoScope(NamedTuple):
+    """The calls that a target stands for, their workspace, and all their roots. The newest call's come first."""
+
+    calls: SelectedCalls
+    workspace: str
+    roots: list[bytes]
 
 
 class UndoRequests:
-    """`background` has the scans that nobody waits for."""
+    """The request handlers of the snapshot process. The server calls the public methods by name.
+
+    Work that no request waits for is appended to `background`, which the process's main loop runs.
+    """
 
     def __init__(self, journal: Journal, limits: model.UndoLimits) -> None:
         self._journal = journal
@@ -54,27 +90,35 @@ class UndoRequests:
         self.background: list[Iterator[None]] = []
 
     def resume(self, tokens: set[str]) -> None:
-        """Take over from a process that has ended. Of its calls, those with one of the tokens are still running."""
-        for id_, running in self._journal.run("SELECT id, running FROM calls WHERE running NOT NULL").fetchall():
-            if not running:
-                restore.settle(self._journal, self._scanner, id_)
+        """Recover the calls and undos that the previous process left unfinished.
+
+        `tokens` identifies the calls that are still running. All other calls are ended.
+        """
+        for call_id, state in self._journal.run("SELECT id, running FROM calls WHERE running NOT NULL").fetchall():
+            if not state:  # an interrupted undo
+                restore.settle(self._journal, self._scanner, call_id)
                 continue
-            token, call = msgspec.msgpack.decode(running, type=tuple[str, RunningCall])
-            call.id = id_
+            token, call = msgspec.msgpack.decode(state, type=tuple[str, RunningCall])
+            call.id = call_id
             self._authors.running[token] = call
             if token not in tokens:
                 self.background.append(self.end(token, is_late=True))
 
     def prepare(self, workspace: str, directory: str) -> None:
-        """Begin the first snapshot of a checkout."""
-        places = (os.path.realpath(directory),)
-        start = model.CallStart(workspace=workspace, agent="", summary="", directories=places, runs_git=True)
-        self.background.append(self._scan(workspace, RunningCall.locate(start, self._scanner.roots).roots))
+        """Scan a directory's checkout in the background, so that the first tool call need not wait for that."""
+        # Scan the same roots as for a git command in this directory.
+        directories = (os.path.realpath(directory),)
+        start = model.CallStart(workspace=workspace, agent="", summary="", directories=directories, runs_git=True)
+        roots = RunningCall.locate(start, self._scanner.roots).roots
+        self.background.append(self._scan(workspace, roots))
 
     def begin(self, token: str, start: model.CallStart, until_s: float) -> Generator[None, None, model.CallSnapshot]:
-        """Save what a call can change. At the monotonic time `until_s`, it runs whether or not that is done."""
+        """Save the files that a call can change, and register the call as running under `token`.
+
+        If the scan is not done by the monotonic time `until_s`, it continues in the background, and the result reports
+        an incomplete snapshot.
+        """
         call = RunningCall.locate(start, self._scanner.roots)
-        problem = ""
         if not call.roots:
             return model.CallSnapshot(is_in_checkout=False)
         scan = self._scan_for(call)
@@ -86,214 +130,334 @@ class UndoRequests:
         if monotonic() > until_s:
             call.is_sure = False
             problem = TOO_SLOW
-        elif self._journal.is_disk_full:
-            problem = DISK_FULL
-        elif b"/.git/" in call.roots[0]:  # all its files count as git's own
-            problem = "the checkout is inside of a directory .git"
-        elif unsaved := next(filter(None, map(self._journal.find_unsaved, (*call.files, *call.discarded))), b""):
-            problem = f"{restore.relative(unsaved, call.roots[0])[-200:]} could not be saved"
-        running = msgspec.msgpack.encode((token, call))
-        call.id = self._journal.add_call(start.workspace, start.agent, start.summary, call.roots, running)
+        else:
+            problem = self._find_snapshot_problem(call)
+
+        state = msgspec.msgpack.encode((token, call))
+        call.id = self._journal.add_call(start.workspace, start.agent, start.summary, call.roots, running=state)
         if problem:
             self._journal.update_call(call.id, not_saved=problem)
         self._authors.running[token] = call
         return model.CallSnapshot(problem)
 
+    def _find_snapshot_problem(self, call: RunningCall) -> str:
+        """Return why a call could not be fully undone although its scan has finished, or ''."""
+        checkout = call.roots[0]
+        if self._journal.is_disk_full:
+            return DISK_FULL
+        if b"/.git/" in checkout:  # all its files would be mistaken for git's own
+            return "the checkout is inside of a directory .git"
+        for path in (*call.files, *call.discarded):
+            if unsaved := self._journal.find_unsaved(path):
+                return f"{restore.relative(unsaved, checkout)[-200:]} could not be saved"
+        return ""
+
     def end(
         self, token: str, *, has_run: bool = True, is_late: bool = False, since_s: float = 0
     ) -> Generator[None, None, model.EndedCall | None]:
-        """Find what a call has changed. It `is_late` if it may have ended long ago, so a person has worked since."""
-        if not (call := self._authors.running.pop(token, None)):
+        """End a running call and record its changes. Return None if it is unknown or changed nothing worth listing.
+
+        Args:
+            token: the token that was passed to `begin`.
+            has_run: False if the call was refused or is still waiting for approval.
+            is_late: the call may have ended long ago. Its changes stay unclear, as the user may have made them since.
+            since_s: the Unix time at which the call started to run, if it had to wait for the user first.
+        """
+        call = self._authors.running.pop(token, None)
+        if call is None:
             return None
-        self._authors.running[token] = call  # now the latest of its agent, which gets the changes
-        yield from self._scan_for(call) if has_run else ()
+        self._authors.running[token] = call  # move it to the end: changes are attributed to an agent's latest call
+        if has_run:
+            yield from self._scan_for(call)
         del self._authors.running[token]
         if not is_late:
             self._authors.confirm(call, since_s if has_run else time())
         self._journal.update_call(call.id, running=None)
-        if due := [root for root in call.trees if self._scanner.watcher.is_due(root)]:
-            self.background.append(self._scanner.scan(due, is_full=True))
-        if not (changes := self._journal.list_changes([call.id], with_undone=True)):
+
+        stale_roots = [root for root in call.trees if self._scanner.watcher.is_full_scan_due(root)]
+        if stale_roots:
+            self.background.append(self._scanner.scan(stale_roots, is_full=True))
+
+        changes = self._journal.list_changes([call.id], with_undone=True)
+        if not changes:
+            # Keep the call only if its snapshot was incomplete, because it may then have made unseen changes.
             self._journal.run("DELETE FROM calls WHERE id = ? AND not_saved = ''", (call.id,))
             self._journal.update_call(call.id, is_listed=has_run)
             return None
-        has_files = self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id)
-        # If a damaged repository ends this process, the next one must not read it again, nor hide the call.
+        return self._assess_changes(call, changes)
+
+    def _assess_changes(self, call: RunningCall, changes: list[SavedChange]) -> model.EndedCall | None:
+        """Record which git history an ended call has removed, and summarise the call.
+
+        A call that has made only harmless changes inside `.git` is not listed, and the result is None.
+        """
+        has_changed_files = self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id)
+        # Reading a damaged repository can crash this process. Commit the call as ended and listed first, so that the
+        # next process neither reads the repository again nor hides the call.
         self._journal.update_call(call.id, is_listed=True)
         self._journal.commit()
-        lost = list(history.find_lost_references(self._journal, changes))
-        objects = ["objects"] if any(history.find_lost_objects(self._journal, changes, lost)) else []
-        names = ", ".join(dict.fromkeys([each.name for each in lost] + objects))
-        self._journal.update_call(call.id, history=names[:200], is_listed=bool(has_files or names))
-        if not (has_files or names):
+
+        lost_references = list(history.find_lost_references(self._journal, changes))
+        lost_names = [reference.name for reference in lost_references]
+        if any(history.find_lost_objects(self._journal, changes, lost_references)):
+            lost_names.append("objects")
+        lost_history = ", ".join(dict.fromkeys(lost_names))
+        is_listed = bool(has_changed_files or lost_history)
+        self._journal.update_call(call.id, history=lost_history[:200], is_listed=is_listed)
+        if not is_listed:
             return None
-        files = self._journal.read_value(f"SELECT count(*) {_FILES}", call.id)
-        return model.EndedCall(f"c-{call.id}", files, describe_loss(self._journal, call, changes))
+        file_count = self._journal.read_value(f"SELECT count(*) {_FROM_CHANGED_FILES}", call.id)
+        return model.EndedCall(f"c-{call.id}", file_count, describe_loss(self._journal, call, changes))
 
     def is_own_work(self, start: model.CallStart, committed: dict[str, str]) -> bool:
-        """Return whether the session of a call alone has changed some files since they had their `committed` ids."""
-        query = """SELECT change, old_mode, lower(hex(old_content)), new_content, workspace, agent, is_sure FROM changes
-            JOIN authors ON change = changes.id JOIN calls ON call = calls.id WHERE path = ? ORDER BY change DESC"""
-        deleted = {content for (content,) in self._journal.run("SELECT old_content FROM changes WHERE new_mode = 0")}
-        own = start.workspace, start.agent.partition(".")[0], True
-        for path, blob in committed.items():
-            rows = self._journal.run(query, (os.fsencode(path),)).fetchall()
-            # A new file with the content of a deleted one was moved, and may be anybody's.
-            first = next((id_ for id_, mode, old, new, *_ in rows if old == blob and (mode or new not in deleted)), 0)
-            authors = {(space, agent.partition(".")[0], sure) for id_, *_, space, agent, sure in rows if id_ >= first}
-            if not first or authors != {own} or not self._journal.get(os.fsencode(path))[1].is_copied:
+        """Return whether all uncommitted changes in some files are saved, and certainly made by the call's session.
+
+        `committed` maps each file's path to its blob id in the last commit, or to '' for a file that is not in it.
+        """
+        deletions = self._journal.run("SELECT old_content FROM changes WHERE new_mode = 0")
+        deleted_contents = {content for (content,) in deletions}
+        authors_since = """SELECT workspace, agent, is_sure FROM changes
+            JOIN authors ON change = changes.id JOIN calls ON call = calls.id WHERE path = ? AND change >= ?"""
+        for name, blob in committed.items():
+            path = os.fsencode(name)
+            first_change = self._find_first_uncommitted_change(path, blob, deleted_contents)
+            if not first_change or not self._journal.get(path).version.is_copied:
                 return False
+            for workspace, agent, is_sure in self._journal.run(authors_since, (path, first_change)).fetchall():
+                is_same_session = session_of_agent(agent) == session_of_agent(start.agent)
+                if not (is_sure and is_same_session and workspace == start.workspace):
+                    return False
         return True
 
+    def _find_first_uncommitted_change(self, path: bytes, blob: str, deleted_contents: set[bytes]) -> int:
+        """Return the id of a path's latest change that started from its committed content `blob`, or 0."""
+        query = """SELECT change, old_mode, old_content, new_content FROM changes
+            JOIN authors ON change = changes.id WHERE path = ? ORDER BY change DESC"""
+        for change_id, old_mode, old_content, new_content in self._journal.run(query, (path,)).fetchall():
+            # A new file with the content of a deleted one was moved here, so it may hold anybody's work.
+            was_moved_here = not old_mode and new_content in deleted_contents
+            if old_content.hex() == blob and not was_moved_here:
+                return int(change_id)
+        return 0
+
     def set_task(self, call: str, task: str) -> None:
-        self._journal.update_call(int(call[2:]), task=task)
+        """Record that a call, such as `c-41`, was made for a task."""
+        self._journal.update_call(int(call.removeprefix("c-")), task=task)
 
     def list_calls(self, workspace: str, target: str, limit: int) -> Generator[None, None, model.SavedCalls]:
         """List the latest calls of a workspace ('' for all), or of a target in it."""
+        # A call that the user interrupted may not have reported its end, so first look for the running calls' changes.
         until_s = monotonic() + model.WAIT_S
-        for call in list(self._authors.running.values()):  # one that a person has interrupted may have no end yet
-            yield from takewhile(lambda _: monotonic() < until_s, self._scan_for(call))
-        columns = "id, began_s, roots, workspace, agent, task, summary, history, not_saved"
-        query = f"SELECT {columns} FROM calls WHERE is_listed AND {_OF_TARGET} ORDER BY id DESC"
-        with closing(self._journal.run(query, {"workspace": workspace, "target": target})) as found:
-            rows = [*islice((row for row in found if target or self._can_be_undone(row[0], row[2])), limit)]
-        return model.SavedCalls([self._describe_call(*row) for row in rows])
+        for call in list(self._authors.running.values()):
+            for _ in self._scan_for(call):
+                if monotonic() >= until_s:
+                    break
+                yield
 
-    def _can_be_undone(self, call: int, roots: bytes) -> bool:
-        """A checkout that is gone comes back only with the call that has deleted it."""
-        root = roots.partition(b"\0")[0]
-        query = "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ?"
-        return os.path.isdir(root) or bool(self._journal.read_value(f"{query} AND path = ?", call, root))
+        query = f"{_SELECT_CALLS} WHERE is_listed AND {_MATCHES_TARGET} ORDER BY id DESC"
+        rows: list[JournalCallRow] = []
+        with closing(self._journal.run(query, {"workspace": workspace, "target": target})) as cursor:
+            for row in map(JournalCallRow._make, cursor):
+                if len(rows) == limit:
+                    break
+                if target or self._can_be_undone(row):
+                    rows.append(row)
+        return model.SavedCalls([self._describe_call(row) for row in rows])
+
+    def _can_be_undone(self, call: JournalCallRow) -> bool:
+        """Return whether a call's checkout still exists, or the call itself changed it, as by deleting it."""
+        if os.path.isdir(call.checkout):
+            return True
+        query = "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ? AND path = ?"
+        return bool(self._journal.read_value(query, call.id, call.checkout))
 
     def undo(self, selection: model.UndoSelection, fingerprint: str = "") -> Generator[None, None, model.UndoPlan]:
-        """Return the steps of an undo. With the fingerprint of these steps, carry them out."""
-        calls, workspace, roots = yield from self._select(selection)
-        changed = {each.path for each in self._journal.list_changes(calls, with_undone=True)}
-        if not (calls := {call: own for call, own in calls.items() if own[1] in changed or os.path.isdir(own[1])}):
+        """Plan an undo. Without `fingerprint`, this is a preview. With the preview's fingerprint, apply the plan.
+
+        Raises:
+            NotFound: the target has no saved changes, or none to a path in `selection.only`.
+            Conflict: the checkout is gone, or the plan has changed since the preview.
+        """
+        scope = yield from self._select_and_scan(selection)
+        changed_paths = {change.path for change in self._journal.list_changes(scope.calls, with_undone=True)}
+        # A missing checkout can be restored only if one of the selected calls deleted it.
+        calls = {
+            call_id: call
+            for call_id, call in scope.calls.items()
+            if call.checkout in changed_paths or os.path.isdir(call.checkout)
+        }
+        if not calls:
             raise Conflict("the checkout is gone; to revert a task that has landed, use `claudebench review reject`")
         planner = UndoPlanner(self._journal, self._scanner, calls, selection)
         for name in selection.only:
-            if not any(is_within(path, each) for each in planner.locate(name) for path in changed):
+            if not any(is_within(changed, named) for named in planner.locate(name) for changed in changed_paths):
                 raise NotFound(f"no change of {name} by {selection.target} is saved; check the path")
+
         steps = planner.plan()
-        undo_id = ""
-        found = restore.fingerprint(steps)
-        if fingerprint and fingerprint != found:
+        current_fingerprint = restore.fingerprint(steps)
+        if fingerprint and fingerprint != current_fingerprint:
             raise Conflict("the files have changed since the preview, so nothing was undone; repeat the command")
+        undo_id = ""
         if fingerprint and any(step.writes for step in steps):
-            call = self._journal.add_call(workspace, "", f"undo {selection.target}", roots, b"")
-            restore.carry_out(self._journal, self._scanner, call, steps, planner.cancelled)
-            undo_id = f"c-{call}"
-        shown = restore.describe(steps, roots[0])
+            summary = f"undo {selection.target}"
+            undo_call = self._journal.add_call(scope.workspace, "", summary, scope.roots, running=b"")
+            restore.carry_out(self._journal, self._scanner, undo_call, steps, planner.cancelled)
+            undo_id = f"c-{undo_call}"
+
+        checkout = scope.roots[0]
+        shown_steps = restore.describe(steps, checkout)
         return model.UndoPlan(
-            calls=[f"c-{each}" for each in calls],
+            calls=[f"c-{call_id}" for call_id in calls],
             agents=sorted(planner.agents),
-            workspace=workspace,
-            checkout=roots[0].decode(errors="replace"),
-            steps=self._describe_unsaved(calls) + shown,
-            files=sum(each.files or 1 for each in shown if each.action in WRITES),
-            fingerprint=found,
+            workspace=scope.workspace,
+            checkout=checkout.decode(errors="replace"),
+            steps=self._describe_incomplete_snapshots(calls) + shown_steps,
+            files=sum(max(step.files, 1) for step in shown_steps if step.action in WRITES),  # an empty directory is 1
+            fingerprint=current_fingerprint,
             undo_id=undo_id,
         )
 
     def diff(self, selection: model.UndoSelection) -> Generator[None, None, model.UndoDiff]:
-        calls, _, roots = yield from self._select(selection)
-        only = UndoPlanner(self._journal, self._scanner, calls, selection).only
+        """Return the selected file changes as a unified diff, oldest first, including those already undone."""
+        scope = yield from self._select_and_scan(selection)
+        planner = UndoPlanner(self._journal, self._scanner, scope.calls, selection)
         text = ""
-        for change in reversed(self._journal.list_changes(calls, with_undone=True)):
-            is_named = not only or any(is_within(change.path, each) for each in only)
-            if is_named and not (change.is_history or change.old.is_directory or change.new.is_directory):
-                text += self._compare(restore.relative(change.path, roots[0]), change.call, change.old, change.new)
-                if len(text) > DIFF_BYTES_MAX:
-                    break
-                yield
-        return model.UndoDiff(text[:DIFF_BYTES_MAX], len(text) > DIFF_BYTES_MAX)
+        for change in reversed(self._journal.list_changes(scope.calls, with_undone=True)):
+            is_directory = change.old.is_directory or change.new.is_directory
+            if change.is_history or is_directory or not planner.includes(change.path):
+                continue
+            text += self._format_diff(change, scope.roots[0])
+            if len(text) > DIFF_BYTES_MAX:
+                break
+            yield
+        return model.UndoDiff(text[:DIFF_BYTES_MAX], is_cut_off=len(text) > DIFF_BYTES_MAX)
 
     def forget(self, name: str) -> model.ForgottenFiles:
+        """Erase all saved versions at and below an absolute path, and stop saving it."""
         path = os.fsencode(name)
         if any(is_within(root, path) for root in self._scanner.roots if os.path.lexists(root)):
             raise InvalidParams(f"{name} is or contains a whole checkout; name a file or a directory in it")
-        self._scanner.watcher.reset()  # copies of it have to be saved again
+        self._scanner.watcher.reset()  # other files with the same content are erased too, and must be saved again
         return model.ForgottenFiles(*self._journal.forget(path))
 
     def save_again(self, name: str) -> None:
+        """Resume saving a path that was passed to `forget`."""
         self._scanner.watcher.reset()
         if not self._journal.save_again(os.fsencode(name)):
-            others = ", ".join(sorted(each.decode(errors="replace") for each in self._journal.forgotten))[:1000]
-            raise NotFound(f"{name} was not forgotten; the forgotten paths are: {others or 'none'}")
+            forgotten = ", ".join(sorted(path.decode(errors="replace") for path in self._journal.forgotten))
+            raise NotFound(f"{name} was not forgotten; the forgotten paths are: {forgotten[:1000] or 'none'}")
 
     def find_problems(self) -> list[str]:
-        """Return what keeps snapshots from being complete, each with what to do."""
+        """Return a message, including a remedy, for each problem that makes snapshots incomplete."""
         journal = self._journal
-        damaged = f"{self._journal.folder}/{model.DAMAGED}"
-        unsaved = next(filter(None, map(journal.find_unsaved, self._scanner.roots)), b"").decode(errors="replace")
-        is_at_limit = not journal.is_disk_full and not journal.has_room(model.FIRST_SCAN_SHARE)
-        late = journal.read_value("SELECT sum(not_saved = ?) FROM calls WHERE began_s > ?", TOO_SLOW, time() - 3_600)
-        problems = {
-            f"for {late} calls of the last hour, {TOO_SLOW}; {EXCLUDE}": (late or 0) >= LATE_CALLS_MIN,
-            f"{DISK_FULL}, so nothing new is saved; free some space": journal.is_disk_full,
-            f"the snapshots were damaged, so earlier calls cannot be undone; delete {damaged}": os.path.exists(damaged),
-            f"some files, such as {unsaved}, do not fit; raise undo_max_mb, or {EXCLUDE}": unsaved and is_at_limit,
-        }
-        return [text for text, applies in problems.items() if applies]
+        problems = []
+        query = "SELECT count(*) FROM calls WHERE not_saved = ? AND began_s > ?"
+        late_calls = journal.read_value(query, TOO_SLOW, time() - 3_600)
+        if late_calls >= LATE_CALLS_MIN:
+            problems.append(f"for {late_calls} calls of the last hour, {TOO_SLOW}; {EXCLUDE_HINT}")
+        if journal.is_disk_full:
+            problems.append(f"{DISK_FULL}, so nothing new is saved; free some space")
+        damage_marker = f"{journal.folder}/{model.DAMAGED}"
+        if os.path.exists(damage_marker):
+            problems.append(f"the snapshots were damaged, so earlier calls cannot be undone; delete {damage_marker}")
+        is_at_size_limit = not journal.is_disk_full and not journal.has_room(model.FIRST_SCAN_SHARE)
+        for root in self._scanner.roots:
+            unsaved = journal.find_unsaved(root).decode(errors="replace")
+            if unsaved and is_at_size_limit:
+                problems.append(f"some files, such as {unsaved}, do not fit; raise undo_max_mb, or {EXCLUDE_HINT}")
+                break
+        return problems
 
     def expire(self) -> Iterator[None]:
-        is_short = not self._journal.has_room(model.FIRST_SCAN_SHARE)
-        self._scanner.expire_roots(time() - (model.KEPT_S if is_short else self._limits.days * 86_400))
+        """Remove unused checkouts and old calls from the journal. Checkouts expire sooner when space is short."""
+        has_room = self._journal.has_room(model.FIRST_SCAN_SHARE)
+        unused_max_s = self._limits.days * 86_400 if has_room else model.KEPT_S
+        self._scanner.expire_roots(time() - unused_max_s)
         yield from self._journal.expire()
 
     def _scan(self, workspace: str, roots: list[bytes]) -> Iterator[None]:
-        self._authors.enter(workspace, roots)
+        """Return a scan of `roots` that records unattributed changes under `workspace`."""
+        self._authors.begin_scan(workspace, roots)
         return self._scanner.scan(roots)
 
     def _scan_for(self, call: RunningCall) -> Iterator[None]:
+        """Scan what a call can change: whole trees for a shell command, and otherwise only the files that it names."""
         yield from self._scan(call.start.workspace, call.trees)
-        for path, root in call.files.items() if not call.trees else ():
-            self._authors.enter(call.start.workspace, [root])
+        if call.trees:
+            return
+        for path, root in call.files.items():
+            self._authors.begin_scan(call.start.workspace, [root])
             self._scanner.scan_file(root, path)
             yield
 
-    def _select(self, selection: model.UndoSelection) -> Generator[None, None, tuple[SelectedCalls, str, list[bytes]]]:
-        """Scan the checkouts of a target. Return its calls with agent and checkout, its workspace, and its roots."""
-        shown = "TRUE" if selection.only else "(is_listed OR running NOT NULL)"  # others changed only git's own files
-        query = f"SELECT id, agent, roots, workspace FROM calls WHERE {shown} AND {_OF_TARGET} ORDER BY id DESC"
-        if not (rows := self._journal.run(query, msgspec.structs.asdict(selection)).fetchall()):
+    def _select_and_scan(self, selection: model.UndoSelection) -> Generator[None, None, UndoScope]:
+        """Find the calls of the selected target, and bring the journal up to date for their checkouts."""
+        # An agent's unlisted calls have changed only git's own files, which the user must name with `--only`.
+        is_eligible = "TRUE" if selection.only else "(is_listed OR running NOT NULL)"
+        query = f"{_SELECT_CALLS} WHERE {is_eligible} AND {_MATCHES_TARGET} ORDER BY id DESC"
+        cursor = self._journal.run(query, {"workspace": selection.workspace, "target": selection.target})
+        rows = [JournalCallRow(*row) for row in cursor]
+        if not rows:
             raise NotFound(f"no changes of {selection.target} are saved; `claudebench undo` lists the latest")
-        roots = [*dict.fromkeys(root for row in rows for root in row[2].split(b"\0"))]
-        yield from self._scan(rows[0][3], roots)
-        return {id_: (agent, own.partition(b"\0")[0]) for id_, agent, own, _ in rows}, rows[0][3], roots
+        calls = {row.id: SelectedCall(row.agent, row.checkout) for row in rows}
+        workspace = rows[0].workspace
+        roots = list(dict.fromkeys(root for row in rows for root in row.roots.split(b"\0")))
+        yield from self._scan(workspace, roots)
+        return UndoScope(calls, workspace, roots)
 
-    def _describe_unsaved(self, calls: SelectedCalls) -> list[model.UndoStep]:
-        """A call without a complete snapshot may have changed files of which the journal knows nothing."""
-        reasons = {call: self._journal.read_value("SELECT not_saved FROM calls WHERE id = ?", call) for call in calls}
-        detail = "may have changed more, because {}"
-        return [model.UndoStep("lost", f"c-{call}", 0, detail.format(why)) for call, why in reasons.items() if why]
+    def _describe_incomplete_snapshots(self, calls: SelectedCalls) -> list[model.UndoStep]:
+        """Return a warning step for each call with an incomplete snapshot, which may have made unrecorded changes."""
+        warnings = []
+        for call_id in calls:
+            if reason := self._journal.read_value("SELECT not_saved FROM calls WHERE id = ?", call_id):
+                detail = f"may have changed more, because {reason}"
+                warnings.append(model.UndoStep("lost", f"c-{call_id}", files=0, detail=detail))
+        return warnings
 
-    def _describe_call(self, id_: int, began_s: float, roots: bytes, *texts: Any) -> model.SavedCall:
-        root = roots.partition(b"\0")[0]
-        names = ("workspace", "instance_id", "task", "summary", "history", "not_saved")
-        created, changed, deleted, undone = self._journal.run(f"{_COUNTS} {_FILES}", (id_,)).fetchone()
-        paths = self._journal.run(f"SELECT DISTINCT path {_FILES} ORDER BY path LIMIT {PATHS_MAX}", (id_,))
+    def _describe_call(self, call: JournalCallRow) -> model.SavedCall:
+        """Build a call's entry for `undo.list`, with its file counts and first paths."""
+        counts_query = f"{_SELECT_COUNTS} {_FROM_CHANGED_FILES}"
+        created, changed, deleted, undone = self._journal.run(counts_query, (call.id,)).fetchone()
+        paths_query = f"SELECT DISTINCT path {_FROM_CHANGED_FILES} ORDER BY path LIMIT {PATHS_MAX}"
+        paths = [restore.relative(path, call.checkout) for (path,) in self._journal.run(paths_query, (call.id,))]
         return model.SavedCall(
-            id=f"c-{id_}",
-            checkout=root.decode(errors="replace"),
-            age_ms=max(int((time() - began_s) * 1000), 0),
+            id=f"c-{call.id}",
+            workspace=call.workspace,
+            instance_id=call.agent,
+            task=call.task,
+            checkout=call.checkout.decode(errors="replace"),
+            summary=call.summary,
+            age_ms=max(int((time() - call.began_s) * 1000), 0),
             created=created,
             changed=changed,
             deleted=deleted,
             undone=undone,
-            paths=[restore.relative(path, root) for (path,) in paths],
-            **dict(zip(names, texts, strict=True)),
+            paths=paths,
+            history=call.history,
+            not_saved=call.not_saved,
         )
 
-    def _compare(self, name: str, call: int, *versions: FileVersion) -> str:
-        (old, new), texts = versions, [b"" if each == ABSENT else self._journal.read(each) for each in versions]
-        head = f"diff c-{call} {name}\n"
-        if old.mode and new.mode and old.mode != new.mode:
-            head += f"old mode {old.mode:o}\nnew mode {new.mode:o}\n"
-        if any(text is None or b"\0" in text or text.count(b"\n") > DIFF_LINES_MAX for text in texts):
-            return f"{head}The file is binary, large or not saved.\n"
-        before, after = (re.findall(r"[^\n]*\n|[^\n]+", (text or b"").decode(errors="replace")) for text in texts)
-        names = f"a/{name}" if old.mode else os.devnull, f"b/{name}" if new.mode else os.devnull
-        lines = unified_diff(before, after, *names)
-        return head + "".join(line if line.endswith("\n") else line + _NO_NEWLINE for line in lines)
+    def _format_diff(self, change: SavedChange, root: bytes) -> str:
+        """Return one change as a unified diff, with its path relative to `root`."""
+        name = restore.relative(change.path, root)
+        header = f"diff c-{change.call} {name}\n"
+        if ABSENT not in (change.old, change.new) and change.old.mode != change.new.mode:
+            header += f"old mode {change.old.mode:o}\nnew mode {change.new.mode:o}\n"
+        old_lines = self._read_text_lines(change.old)
+        new_lines = self._read_text_lines(change.new)
+        if old_lines is None or new_lines is None:
+            return f"{header}The file is binary, large or not saved.\n"
+        old_name = os.devnull if change.old == ABSENT else f"a/{name}"
+        new_name = os.devnull if change.new == ABSENT else f"b/{name}"
+        lines = unified_diff(old_lines, new_lines, old_name, new_name)
+        return header + "".join(line if line.endswith("\n") else line + _NO_NEWLINE for line in lines)
+
+    def _read_text_lines(self, version: FileVersion) -> list[str] | None:
+        """Return a version's lines with their newlines, or None if it is unsaved, binary or too long for a diff."""
+        if version == ABSENT:
+            return []
+        data = self._journal.read(version)
+        if data is None or b"\0" in data or data.count(b"\n") > DIFF_LINES_MAX:
+            return None
+        # Unlike `splitlines`, this splits only at "\n", as git does.
+        return re.findall(r"[^\n]*\n|[^\n]+", data.decode(errors="replace"))

@@ -1,9 +1,10 @@
 """Compares the disk with the journal, saves what differs, and reports each change.
 
-All scans share one set of paths that still have to be looked at, and each look is complete in itself. So scans can
-take turns, and an edit does not wait for the first scan of a large checkout.
+All scans share one set of pending paths, and the journal is consistent after each visited path. Scans can therefore
+take turns, and an edit does not have to wait for the first scan of a large checkout.
 
-What was never looked at is not absent. The entries of a directory that is listed for the first time are no changes.
+A path that was never visited is unknown, not absent. When an existing directory is listed for the first time, its
+entries are therefore not reported as changes.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import stat
 from time import time, time_ns
 from typing import TYPE_CHECKING
 
-from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
+from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, SeenFile, is_within
 from claudebench.undo.model import CHANGE_SHARE, FIRST_SCAN_SHARE, KEPT_S, NEW_FILE_SHARE
 from claudebench.undo.watcher import TreeWatcher
 
@@ -22,32 +23,39 @@ if TYPE_CHECKING:
 
     from claudebench.undo.journal import Journal
 
-COPIED_BYTES_MAX = 10_000_000
-TEMPORARY = b".claudebench-undo"  # the name under which an undo writes a file
+COPIED_BYTES_MAX = 10_000_000  # a larger file is kept by a hard link
+TEMPORARY = b".claudebench-undo"  # an undo writes each file under this name, and then renames it
+# Names that the journal does not record at all.
 IGNORED = frozenset({b"__pycache__", b".pytest_cache", b".mypy_cache", b".ruff_cache", b".DS_Store", TEMPORARY})
+# Directories that a tool can rebuild. The journal records that they exist, but not their contents.
 INSTALLED = frozenset({b"node_modules", b".venv", b".tox", b".nox", b".next", b".nuxt", b".turbo", b".gradle"})
-MARKERS = (b"/CACHEDIR.TAG", b"/pyvenv.cfg")  # of other directories that a program can build again
+REBUILDABLE_MARKERS = (b"/CACHEDIR.TAG", b"/pyvenv.cfg")  # a directory with one of these files counts as INSTALLED
 SECOND_NS = 10**9
-TICK_NS = 20 * 10**6
+TICK_NS = 20 * 10**6  # the assumed resolution of file timestamps that have fractions of a second
 
 
 class Scanner:
-    """`on_change` receives the path, the old and the new version. `roots` are the directories that are scanned."""
+    """Keeps the journal's last seen files up to date with the disk.
+
+    It calls `on_change(path, old, new)` for each change. `roots` holds the checkouts and git directories that it knows.
+    A `share` parameter is the share of the size limit up to which the method may save new content.
+    """
 
     def __init__(self, journal: Journal, on_change: Callable[[bytes, FileVersion, FileVersion], None]) -> None:
         self._journal = journal
         self._on_change = on_change
-        self._own = os.fsencode(os.path.dirname(journal.folder))
-        self._pending: dict[bytes, int] = {}  # each with the number of the first scan that needs it
-        self._scans = 0
-        self._is_short = False
+        self._data_dir = os.fsencode(os.path.dirname(journal.folder))
+        self._pending: dict[bytes, int] = {}  # path to visit -> the number of the earliest scan that needs it
+        self._scan_count = 0
+        self._has_room = True
         self.roots: set[bytes] = {path for (path,) in journal.run("SELECT path FROM roots")}
         self.watcher = TreeWatcher()
 
     def expire_roots(self, before_s: float) -> None:
-        """Forget the files of trees that were last used before a Unix time, or are gone and no call still uses."""
+        """Stop tracking the roots that were last used before a Unix time. A deleted root expires after `KEPT_S`."""
         for root, used_s in self._journal.run("SELECT path, used_s FROM roots").fetchall():
-            if used_s < (before_s if os.path.lexists(root) else time() - KEPT_S):
+            cutoff_s = before_s if os.path.lexists(root) else time() - KEPT_S
+            if used_s < cutoff_s:
                 self.roots.remove(root)
                 self._journal.run("DELETE FROM roots WHERE path = ?", (root,))
                 if not any(is_within(root, other) for other in self.roots):
@@ -56,87 +64,121 @@ class Scanner:
                     self._pending = {path: scan for path, scan in self._pending.items() if not is_within(path, root)}
 
     def scan(self, roots: Sequence[bytes], *, is_full: bool = False) -> Iterator[None]:
-        """Look at everything in some trees that may have changed until now. Yields after each path."""
-        self._scans = scan = self._scans + 1
-        was_short = self._is_short
-        self._is_short = not self._journal.has_room(FIRST_SCAN_SHARE)
-        if was_short and not self._is_short:
-            self.watcher.reset()  # no event names the files that did not fit
+        """Record all changes made so far in some directory trees. Yields after each path.
+
+        Where possible, it visits only the paths that the watcher reports. With `is_full`, it walks the whole trees.
+        """
+        self._scan_count += 1
+        scan_number = self._scan_count
+        had_room = self._has_room
+        self._has_room = self._journal.has_room(FIRST_SCAN_SHARE)
+        if self._has_room and not had_room:
+            self.watcher.reset()  # only a full scan finds the files that did not fit before
         for root in roots:
             self._use_root(root)
-            for path in self.watcher.find_changed(root, scans=is_full):
-                self._pending.setdefault(path, scan)
-        starts = tuple(root + b"/" for root in roots)
-        while paths := [
-            path for path, first in self._pending.items() if first <= scan and (path + b"/").startswith(starts)
-        ]:
-            paths.sort(reverse=True)  # a directory before its entries
-            while paths:
-                if (path := paths.pop()) in self._pending:
-                    first = self._pending.pop(path)
-                    if self._look(path, FIRST_SCAN_SHARE):
-                        paths += self._list(path, first, FIRST_SCAN_SHARE)  # so that few paths are pending
-                    yield
+            for path in self.watcher.find_changed(root, force_scan=is_full):
+                self._pending.setdefault(path, scan_number)
+
+        while stack := self._list_pending(roots, scan_number):
+            stack.sort(reverse=True)  # pop a directory before its entries
+            while stack:
+                path = stack.pop()
+                if path not in self._pending:  # it was visited in the meantime
+                    continue
+                earliest_scan = self._pending.pop(path)
+                needs_listing = self._visit(path, FIRST_SCAN_SHARE)
+                if needs_listing:  # visit its files next, which keeps the pending set small
+                    stack += self._queue_entries(path, earliest_scan, FIRST_SCAN_SHARE)
+                yield
+
+    def _list_pending(self, roots: Sequence[bytes], scan_number: int) -> list[bytes]:
+        """Return the pending paths in `roots`. Paths queued by later scans are left out, so that every scan ends."""
+        prefixes = tuple(root + b"/" for root in roots)
+        return [
+            path
+            for path, earliest_scan in self._pending.items()
+            if earliest_scan <= scan_number and (path + b"/").startswith(prefixes)
+        ]
 
     def scan_file(self, root: bytes, path: bytes) -> None:
-        """Look at one file, and at the directories between it and its root."""
+        """Record the changes to one file, and to each directory on the way down to it from `root`."""
         self._use_root(root)
-        names = path[len(root) :].split(b"/")
-        for each in (root + b"/".join(names[: at + 1]) for at in range(len(names))):
-            former = self._journal.get(each)[1]
-            if self._look(each, CHANGE_SHARE) and (not former.is_directory or former.content != LISTED):
-                self._list(each, 0, CHANGE_SHARE)
+        names = path[len(root) :].split(b"/")  # the first is empty, and stands for the root
+        for depth in range(len(names)):
+            partial_path = root + b"/".join(names[: depth + 1])
+            last_seen = self._journal.get(partial_path).version
+            was_listed = last_seen.is_directory and last_seen.content == LISTED
+            needs_listing = self._visit(partial_path, CHANGE_SHARE)
+            if needs_listing and not was_listed:
+                self._queue_entries(partial_path, scan_number=0, share=CHANGE_SHARE)
 
     def is_unchanged(self, path: bytes, version: FileVersion) -> bool:
-        """Return whether a path still has a version. Nothing is recorded."""
+        """Return whether a path on disk still has the given version. No change is recorded."""
         status = _read_status(path)
         if status is None:
             return version == ABSENT
-        if stat.S_ISDIR(status.st_mode):  # an undo gives the owner all rights to a directory while it writes
-            return version.is_directory and not (status.st_mode ^ version.mode) & (stat.S_IRWXG | stat.S_IRWXO)
-        return self._journal.get(path) == (_sign(status), version) or self._read(path, status, 1.0)[1] == version
+        if stat.S_ISDIR(status.st_mode):
+            # Ignore the owner's permissions, which an undo extends while it writes to the directory.
+            compared_bits = stat.S_IRWXG | stat.S_IRWXO
+            return version.is_directory and (status.st_mode & compared_bits) == (version.mode & compared_bits)
+        if self._journal.get(path) == SeenFile(_signature(status), version):
+            return True
+        return self._save_file(path, status, share=1.0).version == version
 
     def accept(self, path: bytes) -> FileVersion:
-        """Take the present version of a path as known, without a change, and return it."""
+        """Store a path's current version as the last seen one without reporting a change, and return that version."""
         signature, version = self._journal.get(path)
-        if (status := _read_status(path)) and stat.S_ISDIR(status.st_mode):
+        status = _read_status(path)
+        if status and stat.S_ISDIR(status.st_mode):
             version = FileVersion(status.st_mode, version.content if version.is_directory else LISTED)
         else:
             self._journal.remove_below(path)
-            signature, version = self._read(path, status, 1.0) if status else (0, ABSENT)
+            signature, version = self._save_file(path, status, share=1.0)
         self._journal.put(path, signature, version)
         return version
 
-    def _read(self, path: bytes, status: os.stat_result, share: float) -> tuple[int, FileVersion]:
-        """Save a file or a symbolic link, and return its signature and version."""
-        content = UNSAVED
+    def _save_file(self, path: bytes, status: os.stat_result | None, share: float) -> SeenFile:
+        """Save the content of a file or symbolic link if possible, and return its signature and version."""
+        if status is None:
+            return SeenFile(0, ABSENT)
         mode = status.st_mode
         if path in self._journal.forgotten:
-            return _sign(status), FileVersion(mode, FORGOTTEN)
-        # Git replaces its index for each command, and never writes to it.
-        if stat.S_ISREG(mode) and (status.st_size > COPIED_BYTES_MAX or path.endswith(b"/.git/index")):
+            return SeenFile(_signature(status), FileVersion(mode, FORGOTTEN))
+
+        content = UNSAVED
+        is_large = status.st_size > COPIED_BYTES_MAX
+        # A link suits git's index too: git replaces it often, but never writes to it in place.
+        if stat.S_ISREG(mode) and (is_large or path.endswith(b"/.git/index")):
             content = self._journal.link(path, status)
-        if content == UNSAVED and status.st_size <= COPIED_BYTES_MAX and (data := _read_bytes(path, mode)) is not None:
-            content = self._journal.save(data, share)
-        # A second write in the same tick of the clock of the disk would leave the signature unchanged.
-        tick_ns = TICK_NS if status.st_ctime_ns % SECOND_NS else 2 * SECOND_NS
+        if content == UNSAVED and not is_large:
+            data = _read_bytes(path, mode)
+            if data is not None:
+                content = self._journal.save(data, share)
+
+        # A second write within one tick of the file system's clock could leave the signature unchanged. A file that
+        # was just written therefore gets the signature 0, which makes the next visit read it again.
+        has_subsecond_times = status.st_ctime_ns % SECOND_NS != 0
+        tick_ns = TICK_NS if has_subsecond_times else 2 * SECOND_NS
         is_recent = content != UNSAVED and time_ns() - status.st_ctime_ns < tick_ns
-        return 0 if is_recent else _sign(status), FileVersion(mode, content)
+        signature = 0 if is_recent else _signature(status)
+        return SeenFile(signature, FileVersion(mode, content))
 
     def _use_root(self, root: bytes) -> None:
+        """Mark a root as used now, and queue its first scan if the journal does not know it yet."""
         self.roots.add(root)
         self._journal.run("REPLACE INTO roots VALUES (?, ?)", (root, time()))
-        if self._journal.get(root)[1] == ABSENT and os.path.isdir(root):
+        if self._journal.get(root).version == ABSENT and os.path.isdir(root):
             self._journal.put(root, 0, FileVersion(os.lstat(root).st_mode, UNSAVED))
             self._pending[root] = 0
 
-    def _look(self, path: bytes, share: float) -> bool:
-        """Update one path in the journal, and return whether it is a directory that has to be listed.
+    def _visit(self, path: bytes, share: float) -> bool:
+        """Update one path in the journal, and return whether it is a directory whose entries must be scanned.
 
-        A file that is not saved yet may fill a `share` of the size limit.
+        An unchanged file that is not saved yet is saved only while less than `share` of the size limit is used.
         """
-        parent = self._journal.get(os.path.dirname(path))[1]
-        if self._is_ignored(path) or not (path in self.roots or (parent.is_directory and parent.content == LISTED)):
+        parent = self._journal.get(os.path.dirname(path)).version
+        is_tracked = path in self.roots or (parent.is_directory and parent.content == LISTED)
+        if self._is_ignored(path) or not is_tracked:
             return False
         try:
             status = _read_status(path)
@@ -145,73 +187,94 @@ class Scanner:
         signature, old = self._journal.get(path)
         if status and stat.S_ISDIR(status.st_mode):
             return self._update_directory(path, status.st_mode, old)
-        if not status or _sign(status) != signature:
-            self._update_file(path, status, old, CHANGE_SHARE if old.is_copied else max(share, NEW_FILE_SHARE))
+        if not status or _signature(status) != signature:
+            changed_file_share = CHANGE_SHARE if old.is_copied else max(share, NEW_FILE_SHARE)
+            self._update_file(path, status, old, changed_file_share)
         elif old.content == UNSAVED and self._journal.has_room(share):
-            self._journal.put(path, *self._read(path, status, share))
+            saved = self._save_file(path, status, share)
+            self._journal.put(path, saved.signature, saved.version)
         return False
 
     def _update_file(self, path: bytes, status: os.stat_result | None, old: FileVersion, share: float) -> None:
-        signature, new = self._read(path, status, share) if status else (0, ABSENT)
-        for entry, version in self._journal.remove_below(path) if old.is_directory else ():
-            self._on_change(entry, version, ABSENT)
-        if new != old or new.content in (UNSAVED, FORGOTTEN):  # what was not read may differ
+        """Save a path that is now a file or missing (`status` is None), and report how it differs from `old`."""
+        signature, new = self._save_file(path, status, share)
+        if old.is_directory:  # everything in it is gone too
+            for entry, version in self._journal.remove_below(path):
+                self._on_change(entry, version, ABSENT)
+        if new != old or new.content in (UNSAVED, FORGOTTEN):  # content that was not saved cannot be compared
             self._on_change(path, old, new)
         self._journal.put(path, signature, new)
 
     def _update_directory(self, path: bytes, mode: int, old: FileVersion) -> bool:
-        is_installed = os.path.basename(path) in INSTALLED or any(os.access(path + each, os.F_OK) for each in MARKERS)
+        """Record a path that is now a directory, and return whether its entries must be scanned."""
         if path in self._journal.forgotten:
             content = FORGOTTEN
-        elif is_installed and path not in self.roots:
+        elif _is_rebuildable(path) and path not in self.roots:
             content = EXCLUDED
         elif old.is_directory:
             content = LISTED if old.content == LISTED else UNSAVED
-        else:  # it is new, so it is known to have been empty
+        else:  # a new directory counts as listed and empty, so that its entries are reported as created
             content = LISTED if self._journal.has_room(CHANGE_SHARE) else UNSAVED
-        if (new := FileVersion(mode, content)) != old:
+
+        new = FileVersion(mode, content)
+        if new != old:
             if content == EXCLUDED:
                 self._journal.remove_below(path)
-            if mode != old.mode and (old != ABSENT or content != EXCLUDED):
+            is_new_and_excluded = old == ABSENT and content == EXCLUDED
+            if mode != old.mode and not is_new_and_excluded:
                 self._on_change(path, old, new)
             self._journal.put(path, 0, new)
         return content in (LISTED, UNSAVED)
 
-    def _list(self, directory: bytes, scan: int, share: float) -> list[bytes]:
-        """Add the subdirectories and the changed files of a directory to the paths of a scan, and return the files."""
-        version = self._journal.get(directory)[1]
-        if version.content == UNSAVED and not self._journal.has_room(share):
+    def _queue_entries(self, directory: bytes, scan_number: int, share: float) -> list[bytes]:
+        """Queue a directory's subdirectories and its new, changed or deleted files for a scan. Return these files."""
+        version = self._journal.get(directory).version
+        is_first_listing = version.content == UNSAVED
+        if is_first_listing and not self._journal.has_room(share):
             return []
         self.watcher.watch(directory)
+        prefix = directory + b"/"
         try:
-            found = {name: _read_status(b"%b/%b" % (directory, name)) for name in os.listdir(directory)}
+            on_disk = {name: _read_status(prefix + name) for name in os.listdir(directory)}
         except OSError:
             return []
-        if version.content == UNSAVED:
+
+        if is_first_listing:  # add the entries as unsaved, so that their visit saves them without reporting a change
             self._journal.put(directory, 0, version._replace(content=LISTED))
-            for name, status in found.items():
-                path = b"%b/%b" % (directory, name)
-                if status and not self._is_ignored(path) and self._journal.get(path)[1] == ABSENT:
-                    self._journal.put(path, _sign(status), FileVersion(status.st_mode, UNSAVED))
-        known = self._journal.list_signatures(directory)
-        directories = {name for name, status in found.items() if status and stat.S_ISDIR(status.st_mode)}
-        unchanged = {name for name, status in found.items() if status and _sign(status) == known.get(name)}
-        files = [b"%b/%b" % (directory, name) for name in (found.keys() | known.keys()) - directories - unchanged]
-        for path in (*files, *(b"%b/%b" % (directory, name) for name in directories)):
-            self._pending[path] = min(scan, self._pending.get(path, scan))
+            for name, status in on_disk.items():
+                path = prefix + name
+                if status and not self._is_ignored(path) and self._journal.get(path).version == ABSENT:
+                    self._journal.put(path, _signature(status), FileVersion(status.st_mode, UNSAVED))
+
+        signatures = self._journal.list_signatures(directory)
+        all_names = on_disk.keys() | signatures.keys()
+        directory_names = {name for name, status in on_disk.items() if status and stat.S_ISDIR(status.st_mode)}
+        unchanged = {name for name, status in on_disk.items() if status and _signature(status) == signatures.get(name)}
+        files = [prefix + name for name in all_names - directory_names - unchanged]
+        subdirectories = [prefix + name for name in directory_names]
+        for path in files + subdirectories:
+            self._pending[path] = min(scan_number, self._pending.get(path, scan_number))
         return files
 
     def _is_ignored(self, path: bytes) -> bool:
-        is_lock_of_git = path.endswith(b".lock") and b"/.git/" in path
-        return is_lock_of_git or os.path.basename(path) in IGNORED or path == self._own
+        is_git_lock = path.endswith(b".lock") and b"/.git/" in path
+        return is_git_lock or os.path.basename(path) in IGNORED or path == self._data_dir
 
 
-def _sign(status: os.stat_result) -> int:
+def _is_rebuildable(directory: bytes) -> bool:
+    """Return whether a directory holds installed packages or a cache, which need not be saved."""
+    if os.path.basename(directory) in INSTALLED:
+        return True
+    return any(os.access(directory + marker, os.F_OK) for marker in REBUILDABLE_MARKERS)
+
+
+def _signature(status: os.stat_result) -> int:
+    """Return a hash of a file's metadata, which reveals a change without reading the file."""
     return hash((status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_mode))
 
 
 def _read_status(path: bytes) -> os.stat_result | None:
-    """Return None for what is absent, and for pipes, sockets and devices. Other errors are raised."""
+    """Return a path's `lstat` result, or None if it is missing or is a pipe, socket or device."""
     try:
         status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -220,6 +283,7 @@ def _read_status(path: bytes) -> os.stat_result | None:
 
 
 def _read_bytes(path: bytes, mode: int) -> bytes | None:
+    """Return a file's content or a symbolic link's target, or None if it is unreadable or too large to copy."""
     try:
         if stat.S_ISLNK(mode):
             return os.readlink(path)

@@ -1,7 +1,7 @@
-"""The server's side of the snapshots: knows which calls are running, and sends requests to the second process.
+"""The server's side of the snapshots: tracks the running tool calls, and sends requests to the snapshot process.
 
-Scanning and compressing would hold the interpreter lock of the server. The process starts with the first call that can
-change a checkout, and ends when it is idle. Whatever happens to it, a call waits no longer than `wait_s`.
+Scanning and compressing run in their own process because they would hold the server's interpreter lock. It starts with
+the first call that can change a checkout, and exits when idle. Even if it fails, a call waits no longer than `WAIT_S`.
 """
 
 from __future__ import annotations
@@ -28,29 +28,34 @@ if TYPE_CHECKING:
 
     from claudebench.undo.model import CallStart, EndedCall, UndoLimits
 
-REPLY_S = 0.2  # of the wait, for the reply
-LATENCY_S = 1.0  # at most, from the end of a call until its event arrives
-CALL_MAX_S = 3_600.0  # a call whose end was lost must not collect everybody's changes for ever
-SILENT_MAX_S = 300.0  # then the process is taken to hang
-RESTART_AFTER_S = 1.0  # after an error, so that a lasting one starts no process for each call
+REPLY_S = 0.2  # the part of a call's wait that is reserved for delivering the reply
+LATENCY_S = 1.0  # the longest expected delay between a call's end and its hook event
+CALL_MAX_S = 3_600.0  # a call whose end event was lost must not collect everybody's changes for ever
+SILENT_MAX_S = 300.0  # a process that has a request and sends no reply for this long is killed
+RESTART_AFTER_S = 1.0  # the pause after a crash, so that a persistent error does not start a process for every call
 STOP_WITHIN_S = 2.0
-WAITING_MAX = 1_000
+WAITING_MAX = 1_000  # unanswered requests
 SWITCHED_OFF = "undo is switched off"
 logger = logging.getLogger("claudebench.undo")
 
 
 @dataclass(slots=True)
 class OpenCall:
-    key: str  # the id that the agent gives it, else its tool
+    """The server's record of a tool call that has begun and not yet ended."""
+
+    key: str  # the agent's id for the call, or else the tool's name
     start: CallStart
-    token: str
-    saved: asyncio.Future[Any]
-    timer: asyncio.TimerHandle | None = None
-    has_dialog: bool = False  # in which its agent has asked the user
+    token: str  # identifies the call to the snapshot process
+    saved: asyncio.Future[Any]  # the reply to the `begin` request
+    timer: asyncio.TimerHandle | None = None  # ends the call after CALL_MAX_S
+    has_dialog: bool = False  # the agent has shown the user a permission dialog for it
 
 
 class Snapshots:
-    """Works while `run` is active. `on_end` receives each call that ends, and must await the result of its scan."""
+    """The client and supervisor of the snapshot process. It accepts requests only while `run` is running.
+
+    `on_end(start, scan)` is called for each call that ends. It must await `scan`, which records the call's changes.
+    """
 
     def __init__(self, folder: Path, limits: UndoLimits, *, is_on: bool, wait_s: float = WAIT_S) -> None:
         self.wait_s = wait_s
@@ -58,14 +63,15 @@ class Snapshots:
         self.limits = limits
         self.is_on = is_on
         self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
-        self.failure, self.failed_s = "", 0.0  # why and when a process last ended by an error
-        self.pid = 0
-        self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and instance
+        self.failure = ""  # why the process last failed
+        self.failed_s = 0.0  # the monotonic time of that failure
+        self.pid = 0  # 0 while no process is running
+        self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and agent, oldest first
         self._tokens: set[str] = set()  # of the calls whose end the process has not confirmed
-        self._waiting: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}
-        self._numbers = count(1)
+        self._waiting: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}  # request id -> (message, reply)
+        self._request_ids = count(1)
         self._has_work = asyncio.Event()
-        self._input: asyncio.StreamWriter | None = None
+        self._stdin: asyncio.StreamWriter | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_active = False
 
@@ -75,20 +81,30 @@ class Snapshots:
             self._start_task(self._prepare(workspace, directory))
 
     async def begin(self, key: str, start: CallStart) -> CallSnapshot:
-        """Save what a call can change, and count the changes as its own until `end`. Never raises."""
+        """Save the files that a call can change, and attribute changes to the call until `end`.
+
+        It never raises: a failure or timeout is reported in the result's `problem`.
+        """
         try:
             async with asyncio.timeout(self.wait_s) as timeout:
-                places = (*start.directories, *start.files, *(glob for glob, _ in start.discarded))
-                if not (self.pid and self.is_on) and not await asyncio.to_thread(any, map(find_repository, places)):
-                    return CallSnapshot(is_in_checkout=False)
+                if not (self.pid and self.is_on):
+                    # A call outside any repository should neither start the process nor get a warning.
+                    paths = (*start.directories, *start.files, *(glob for glob, _ in start.discarded))
+                    is_in_checkout = await asyncio.to_thread(any, map(find_repository, paths))
+                    if not is_in_checkout:
+                        return CallSnapshot(is_in_checkout=False)
                 if not self.is_on:
                     return CallSnapshot(SWITCHED_OFF)
-                token, left_s = token_hex(8), (timeout.when() or 0) - asyncio.get_running_loop().time()
-                call = OpenCall(key, start, token, self._send("begin", token, start, monotonic() + left_s - REPLY_S))
-                call.timer = asyncio.get_running_loop().call_later(CALL_MAX_S, lambda: self._end(call, is_late=True))
+                loop = asyncio.get_running_loop()
+                token = token_hex(8)
+                remaining_s = (timeout.when() or 0) - loop.time()
+                scan_until_s = monotonic() + remaining_s - REPLY_S
+                reply = self._send("begin", token, start, scan_until_s)
+                call = OpenCall(key, start, token, reply)
+                call.timer = loop.call_later(CALL_MAX_S, lambda: self._end(call, is_late=True))
                 self._open.setdefault((start.workspace, start.agent), []).append(call)
                 self._tokens.add(token)
-                saved: CallSnapshot = _unpack(await asyncio.shield(call.saved))
+                saved: CallSnapshot = _result_or_raise(await asyncio.shield(call.saved))
                 return saved
         except TimeoutError:
             return CallSnapshot(f"the snapshot was not taken within {self.wait_s:g} seconds")
@@ -96,57 +112,70 @@ class Snapshots:
             return CallSnapshot(error.message)
 
     def list_open(self, workspace: str, agent: str) -> list[OpenCall]:
+        """Return an agent's calls that have not ended yet, oldest first."""
         return [*self._open.get((workspace, agent), ())]
 
     def end(self, workspace: str, agent: str, key: str = "", ran_ms: float = 0, **options: bool) -> None:
-        """End the newest call of an instance with a key, or all its calls as late. Nothing waits for it.
+        """End an agent's newest call with this key. The scan for its changes runs in the background.
 
-        A call with a dialog has run only for the last `ran_ms`. `options` are those of `UndoRequests.end`.
+        Without a key, all the agent's calls are ended, by default with `is_late`. `ran_ms` is how long the tool ran.
+        `options` are passed to `UndoRequests.end`.
         """
-        for call in [each for each in self.list_open(workspace, agent) if key in ("", each.key)][-1 if key else 0 :]:
-            since_s = time() - ran_ms / 1000 - LATENCY_S if call.has_dialog and ran_ms else 0
-            self._end(call, since_s=since_s, **{"is_late": not key, **options})
+        calls = self.list_open(workspace, agent)
+        if key:
+            calls = [call for call in calls if call.key == key][-1:]
+        if "is_late" not in options:
+            options["is_late"] = not key
+        for call in calls:
+            since_s = 0.0
+            if call.has_dialog and ran_ms:  # changes made while the dialog was open are not the call's
+                since_s = time() - ran_ms / 1000 - LATENCY_S
+            self._end(call, since_s=since_s, **options)
 
     async def request(self, name: str, *arguments: object, **options: object) -> Any:
-        """Return the result of a method of `UndoRequests`, or raise its error.
+        """Run the `UndoRequests` method `name` in the snapshot process, and return its result or raise its error.
 
         Raises:
             Unavailable: the process has ended, or too many requests wait.
         """
-        return _unpack(await asyncio.shield(self._send(name, *arguments, **options)))
+        return _result_or_raise(await asyncio.shield(self._send(name, *arguments, **options)))
 
     async def finish_ends(self) -> None:
-        """Wait for a moment until the calls that have ended are complete, with their tasks."""
+        """Wait briefly for background work, so that calls that have just ended are fully recorded."""
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=self.wait_s)
 
     async def run(self) -> None:
+        """Start the snapshot process whenever there are requests and none is running. Runs until cancelled."""
         self._is_active = True
         try:
             while True:
                 await self._has_work.wait()
-                code = await self._run_process()
+                exit_code = await self._run_process()
                 self._has_work.clear()
-                if code == 0 and self._waiting:  # it was idle, and has not read them
-                    self._has_work.set()
-                elif code != 0:
-                    logger.error("the process of the snapshots has ended: %s", self.failure)
+                if exit_code != 0:
+                    logger.error("the snapshot process has ended: %s", self.failure)
                     self._fail_waiting()
-                    await asyncio.sleep(RESTART_AFTER_S if code > 0 else 0)
+                    was_killed = exit_code < 0
+                    await asyncio.sleep(0 if was_killed else RESTART_AFTER_S)
+                elif self._waiting:  # these requests arrived while the idle process was exiting
+                    self._has_work.set()
         finally:
             self._is_active = False
             self.failure = "the server stops"
             self._fail_waiting()
 
     def _send(self, name: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
+        """Send a request, or queue it until the process starts. The returned future's result may be an error object."""
         if not self._is_active or len(self._waiting) >= WAITING_MAX:
-            raise Unavailable("the process of the snapshots is busy; repeat the call", reason="undo")
-        number = next(self._numbers)
+            raise Unavailable("the snapshot process is busy; repeat the call", reason="undo")
+        request_id = next(self._request_ids)
         reply = asyncio.get_running_loop().create_future()
-        self._waiting[number] = (message := _pack((number, name, arguments, options))), reply
+        message = _encode_message((request_id, name, arguments, options))
+        self._waiting[request_id] = (message, reply)
         self._has_work.set()
-        if self._input and not self._input.is_closing():
-            self._input.write(message)
+        if self._stdin and not self._stdin.is_closing():
+            self._stdin.write(message)
         return reply
 
     async def _prepare(self, workspace: str, directory: str) -> None:
@@ -154,7 +183,9 @@ class Snapshots:
             await self.request("prepare", workspace, directory)
 
     def _end(self, call: OpenCall, **options: float) -> None:
-        calls = self._open[owner := (call.start.workspace, call.start.agent)]
+        """Remove a call from the open calls, and start the scan for its changes."""
+        owner = (call.start.workspace, call.start.agent)
+        calls = self._open[owner]
         calls.remove(call)
         if not calls:
             del self._open[owner]
@@ -163,83 +194,95 @@ class Snapshots:
         self._start_task(self.on_end(call.start, self._scan_after(call, options)))
 
     async def _scan_after(self, call: OpenCall, options: dict[str, float]) -> Any:
+        """Send a call's `end` request once its `begin` request is answered, and return the `EndedCall` or None."""
         try:
             await asyncio.shield(call.saved)
             try:
                 return await self.request("end", call.token, **options)
-            except Unavailable:  # the process was killed; the next one has the call from the journal
+            except Unavailable:  # the process was killed; the next one recovers the call from the journal
                 return await self.request("end", call.token, **options)
         finally:
             self._tokens.discard(call.token)
 
     def _start_task(self, work: Awaitable[object]) -> None:
+        """Run `work` in the background, and ignore a `ClaudeBenchError` from it."""
+
         async def run() -> None:
             with suppress(ClaudeBenchError):
                 await work
 
-        self._tasks.add(task := asyncio.create_task(run()))
+        task = asyncio.create_task(run())
+        self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _run_process(self) -> int:
-        """Return the exit code of one process, which is negative for a signal."""
+        """Run one snapshot process until it exits, and return its exit code, which is negative for a signal."""
         command = (sys.executable, "-P", "-m", "claudebench.undo.process")
         process = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, start_new_session=True
         )
         assert process.stdin and process.stdout and process.stderr  # noqa: PT018 - for the type checker
-        errors = asyncio.create_task(process.stderr.read())
+        read_stderr = asyncio.create_task(process.stderr.read())
         try:
-            self.pid, self._input = process.pid, process.stdin
-            self._input.write(_pack((self.folder, self.limits, self._tokens)))
-            self._input.writelines(message for message, _ in self._waiting.values())
-            with suppress(EOFError):
+            self.pid = process.pid
+            self._stdin = process.stdin
+            self._stdin.write(_encode_message((self.folder, self.limits, self._tokens)))
+            self._stdin.writelines(message for message, _ in self._waiting.values())
+            with suppress(EOFError):  # the process has exited
                 await self._read_replies(process.stdout)
-                process.kill()
-            code = await process.wait()
-            if code:
-                last_line = (await errors).decode(errors="replace").strip().rpartition("\n")[2]
-                self.failure, self.failed_s = last_line or "it was killed", monotonic()
-            return code
+                process.kill()  # it hangs
+            exit_code = await process.wait()
+            if exit_code:
+                stderr = (await read_stderr).decode(errors="replace")
+                _, _, last_line = stderr.strip().rpartition("\n")
+                self.failure = last_line or "it was killed"
+                self.failed_s = monotonic()
+            return exit_code
         finally:
             self.pid = 0
-            self._input = None
+            self._stdin = None
             await _stop(process)
-            errors.cancel()
+            read_stderr.cancel()
 
     async def _read_replies(self, output: asyncio.StreamReader) -> None:
-        """Return if the process hangs."""
+        """Deliver replies to the waiting requests. Returns only if the process hangs; raises EOFError if it exits."""
         while True:
-            oldest = next(iter(self._waiting), None)
+            oldest_request_id = next(iter(self._waiting), None)
             try:
                 async with asyncio.timeout(SILENT_MAX_S):
                     length = int.from_bytes(await output.readexactly(4))
             except TimeoutError:
-                if oldest in self._waiting:
+                if oldest_request_id in self._waiting:
                     return
                 continue
-            number, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
-            self._waiting.pop(number)[1].set_result(result)
+            request_id, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
+            _, reply = self._waiting.pop(request_id)
+            reply.set_result(result)
 
     def _fail_waiting(self) -> None:
+        """Answer all waiting requests with an `Unavailable` error."""
+        message = f"the snapshot process has ended: {self.failure}"
         while self._waiting:
-            message = f"the process of the snapshots has ended: {self.failure}"
-            self._waiting.popitem()[1][1].set_result(Unavailable(message, outcome="unknown", reason="undo"))
+            _, (_, reply) = self._waiting.popitem()
+            reply.set_result(Unavailable(message, outcome="unknown", reason="undo"))
 
 
 async def _stop(process: Process) -> None:
-    """Let the process end after its present step, or else kill it. The next one recovers from that."""
+    """Stop the process by closing its input, and kill it if it does not exit in time."""
     assert process.stdin
-    for end in (process.stdin.close, process.kill):
+    for stop in (process.stdin.close, process.kill):
         with suppress(ProcessLookupError, TimeoutError):
-            end()
+            stop()
             await asyncio.wait_for(process.wait(), STOP_WITHIN_S)
 
 
-def _pack(message: object) -> bytes:
-    return len(data := pickle.dumps(message)).to_bytes(4) + data
+def _encode_message(message: object) -> bytes:
+    """Pickle a message and prefix it with its length, as `multiprocessing.connection` expects."""
+    data = pickle.dumps(message)
+    return len(data).to_bytes(4) + data
 
 
-def _unpack(result: Any) -> Any:
+def _result_or_raise(result: Any) -> Any:
     if isinstance(result, ClaudeBenchError):
         raise result
     return result

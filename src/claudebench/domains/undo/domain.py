@@ -35,7 +35,7 @@ def _services(server: Services) -> Iterable[object]:
 
 
 async def _expire(snapshots: Snapshots) -> None:
-    """Remove old snapshots also while no agent works, or undo is switched off."""
+    """Remove old snapshots once a day, even if no agent is working or undo is switched off."""
     await asyncio.sleep(FIRST_EXPIRY_S)
     while True:
         with suppress(ClaudeBenchError):

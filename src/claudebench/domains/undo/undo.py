@@ -1,6 +1,6 @@
-"""The commands `undo.*`. They concern the checkouts on the machine of the server that runs them.
+"""The `undo.*` commands, which act on the checkouts on this server's machine.
 
-Their replies have names of files, and that of `undo.diff` has contents. Events have neither.
+Replies contain file names, and the reply of `undo.diff` contains file contents. Events contain neither.
 """
 
 from __future__ import annotations
@@ -38,15 +38,16 @@ CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False)
 UNDONE = LuaScript(__package__, "undone")
 TASK_OF_CALL = LuaScript(__package__, "task_of_call")
 SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)
-FAILURE_SHOWN_S = 600.0
-NAMED_MAX, SETTLED_MAX = 20, 5_000  # files in the message for an agent; calls whose losses one undo settles
+FAILURE_SHOWN_S = 600.0  # how long `undo.status` reports a crash of the snapshot process
+NAMED_MAX = 20  # files named in the message to an agent
+SETTLED_MAX = 5_000  # calls whose loss reports one undo clears
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
 Path = Annotated[str, Meta(min_length=1, max_length=4096, pattern=r"^[^\x00]*\Z")]
 _encode = msgspec.json.Encoder().encode
 
 
 class ListSavedCalls(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """undo.list."""
+    """A request to list the calls that can be undone (`undo.list`)."""
 
     target: Annotated[str, Meta(max_length=200, description="Only this call, or those of this agent or task")] = ""
     limit: Annotated[int, Meta(ge=1, le=200, description="Maximum number of calls")] = 20
@@ -54,7 +55,7 @@ class ListSavedCalls(msgspec.Struct, rename="camel", forbid_unknown_fields=True)
 
 
 class SelectChanges(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """undo.preview and undo.diff."""
+    """A selection of saved changes, as the request of `undo.preview` and `undo.diff`."""
 
     target: Target
     only: Annotated[
@@ -64,13 +65,13 @@ class SelectChanges(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class ApplyUndo(SelectChanges):
-    """undo.apply."""
+    """A request to apply a previewed undo (`undo.apply`)."""
 
-    fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="That of the preview")]
+    fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="The preview's fingerprint")]
 
 
 class ForgetFile(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """undo.forget."""
+    """A request to erase a path from the snapshots, or to resume saving it (`undo.forget`)."""
 
     path: Annotated[
         str, Meta(max_length=4096, pattern=r"^(/[^/\x00]+)+\Z", description="Absolute path of a file or a directory")
@@ -79,20 +80,20 @@ class ForgetFile(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class DismissLoss(msgspec.Struct, forbid_unknown_fields=True):
-    """undo.dismiss."""
+    """A request to dismiss the report that a call has destroyed work (`undo.dismiss`)."""
 
     call: Annotated[str, Meta(pattern=r"^c-[0-9]{1,15}\Z", description="The call, such as c-41")]
 
 
 class CallSaved(EventPayload):
-    """The id of the call for `undo.preview`, and the number of files that it has changed."""
+    """A call that can be undone: its id for `undo.preview`, and the number of files that it changed."""
 
     call: str
     files: int
 
 
 class UndoApplied(EventPayload):
-    """What was taken back, the number of changed files, and the agents that got a message."""
+    """An applied undo: its target, the number of changed files, and the agents that were notified."""
 
     target: str
     files: int
@@ -101,14 +102,17 @@ class UndoApplied(EventPayload):
 
 EVENTS = (
     EventType("undo.saved", "a tool call has changed a checkout, and can be undone", CallSaved),
-    EventType("undo.applied", "a person took back the changes of a call, an agent or a task", UndoApplied),
-    EventType("undo.dismissed", "a person accepted that a tool call has destroyed uncommitted work", EventPayload),
+    EventType("undo.applied", "a user reverted the changes of a call, an agent or a task", UndoApplied),
+    EventType("undo.dismissed", "a user accepted that a tool call has destroyed uncommitted work", EventPayload),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class UndoEvents:
-    """`lists` keeps the replies of `undo.list` for pages, by workspace and target, until the next change."""
+    """Records saved calls and undos as events in the store, and notifies the affected agents.
+
+    `lists` is the dashboard's cache of `undo.list`: (workspace, target) -> (calls, time read). Every change clears it.
+    """
 
     connection: Connection
     snapshots: Snapshots
@@ -116,28 +120,34 @@ class UndoEvents:
     lists: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
 
     async def record_call(self, start: model.CallStart, ending: Awaitable[model.EndedCall | None]) -> None:
-        """Give a call the task of its agent. If it has changed something, append its event and report its loss."""
-        # By the end of the scan, the agent may have finished the task, or taken another.
-        n, ended = await asyncio.gather(
+        """Wait for a call's final scan. If it changed something, store its task, emit an event and report any loss."""
+        # Look up the task right away: by the end of the scan, the agent may have finished it or claimed another.
+        task_number, ended = await asyncio.gather(
             self.connection.run(TASK_OF_CALL, start.workspace, self.given_ms(), start.agent), ending
         )
         if not ended:
             return
-        if n:
-            await self.snapshots.request("set_task", ended.id, f"t-{n}")
+        if task_number:
+            await self.snapshots.request("set_task", ended.id, f"t-{task_number}")
         self.lists.clear()
         origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
-        text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` takes it back."
+        text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` restores it."
         loss = _encode((ended.id, start.agent, start.summary, ended.loss)) if ended.loss else ""
         payload = _encode(CallSaved(ended.id, ended.files))
         await self.connection.change(CALL_ENDED, origin, ended.id, payload, loss, _encode(text))
 
     async def record_undo(self, origin: Origin, request: ApplyUndo, plan: model.UndoPlan) -> None:
+        """Emit an undo's event, clear its calls' loss reports, and notify the affected agents."""
         self.lists.clear()
-        # One file of an agent or a task says nothing about the losses of its other calls.
-        settled = "" if request.only and plan.calls != [request.target] else " ".join(plan.calls[:SETTLED_MAX])
-        changed = [quote_name(step.path) for step in plan.steps if step.action in ("restore", "remove", "merge")]
-        names = ", ".join(changed[:NAMED_MAX])[:2000] + ", and more" * (len(changed) > NAMED_MAX) or "git's history"
+        # Undoing only some files of an agent or a task may leave the losses of its other calls in place.
+        is_single_call = plan.calls == [request.target]
+        settled = ""
+        if is_single_call or not request.only:
+            settled = " ".join(plan.calls[:SETTLED_MAX])
+        paths = [quote_name(step.path) for step in plan.steps if step.action in ("restore", "remove", "merge")]
+        names = ", ".join(paths[:NAMED_MAX])[:2000] or "git's history"
+        if len(paths) > NAMED_MAX:
+            names += ", and more"
         text = (
             f"The user has undone the changes of {request.target} in {quote_name(plan.checkout)}: {names}. "
             "Read these files again before you change them. Do not repeat what was undone unless the user asks for it."
@@ -146,7 +156,9 @@ class UndoEvents:
         await self.connection.change(UNDONE, origin, plan.undo_id, payload, _encode(text), settled)
 
     async def dismiss(self, origin: Origin, call: str) -> str:
-        return str((await self.connection.change(UNDONE, origin, "", "", "", call))[0].decode())
+        """Clear a call's loss report without undoing the call, and return the event's position."""
+        position, *_ = await self.connection.change(UNDONE, origin, "", "", "", call)
+        return str(position.decode())
 
 
 @handler("undo.list", changes=False, right="operator", policy=UNLIMITED)
@@ -164,18 +176,18 @@ async def preview(
     request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoPlan:
     """Return what `undo.apply` would do with each file. Needs the operator token."""
-    plan: model.UndoPlan = await snapshots.request("undo", await _select(request, context, snapshots, checkouts))
-    return plan
+    selection = await _build_selection(request, context, snapshots, checkouts)
+    return cast("model.UndoPlan", await snapshots.request("undo", selection))
 
 
 @handler("undo.apply", right="operator", policy=UNLIMITED)
 async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checkouts: CheckoutFinder) -> model.UndoPlan:
-    """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
-    selection = await _select(request, context, events.snapshots, checkouts)
+    """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+    selection = await _build_selection(request, context, events.snapshots, checkouts)
     plan: model.UndoPlan = await events.snapshots.request("undo", selection, request.fingerprint)
     if plan.undo_id:
         origin = msgspec.structs.replace(context.origin(), workspace=plan.workspace, idempotency=None)
-        with suppress(ClaudeBenchError):  # the files are back, also while the store is away
+        with suppress(ClaudeBenchError):  # the files are restored, so report success even if the store is down
             await events.record_undo(origin, request, plan)
     return plan
 
@@ -191,13 +203,13 @@ async def diff(
     request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoDiff:
     """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
-    found: model.UndoDiff = await snapshots.request("diff", await _select(request, context, snapshots, checkouts))
-    return found
+    selection = await _build_selection(request, context, snapshots, checkouts)
+    return cast("model.UndoDiff", await snapshots.request("diff", selection))
 
 
 @handler("undo.forget", right="operator", policy=UNLIMITED, idempotent=True)
 async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFiles:
-    """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+    """Erase all saved versions of a file or directory, and stop saving it. Needs the operator token."""
     if request.save_again:
         await snapshots.request("save_again", request.path)
         return model.ForgottenFiles(0, 0)
@@ -214,17 +226,17 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
         if snapshots.is_on and folder.exists():
             problems = await asyncio.wait_for(snapshots.request("find_problems"), 2 * model.WAIT_S)
             if snapshots.failure and monotonic() - snapshots.failed_s < FAILURE_SHOWN_S:
-                problems += [f"the process of the snapshots was restarted: {snapshots.failure}; act only if it repeats"]
+                problems.append(f"the snapshot process was restarted: {snapshots.failure}; act only if it repeats")
     except TimeoutError:
-        problems = [
-            f"the process {snapshots.pid} of the snapshots does not reply; kill it, and the next call starts another"
-        ]
+        problems = [f"the snapshot process {snapshots.pid} does not reply; kill it, and the next call starts another"]
     except ClaudeBenchError as error:
-        problems = [f"{error.message}; remove the cause, or delete {folder} to begin anew"]
+        problems = [f"{error.message}; remove the cause, or delete {folder} to start again"]
     size = 0
     for path in folder.rglob("*"):
-        with suppress(FileNotFoundError):  # a link to a file that still exists takes no room
-            size += found.st_size if (found := path.stat()).st_nlink == 1 else 0
+        with suppress(FileNotFoundError):
+            file_status = path.stat()
+            if file_status.st_nlink == 1:  # a hard link to a file that still exists takes no extra space
+                size += file_status.st_size
     return model.UndoStatus(
         is_on=snapshots.is_on,
         is_local=context.caller.is_local,
@@ -236,15 +248,19 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
     )
 
 
-async def _select(
+async def _build_selection(
     request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoSelection:
+    """Wait for recently ended calls to be recorded, then combine the request with this machine's file leases."""
     await snapshots.finish_ends()
     leased = {}
-    with suppress(ClaudeBenchError):  # without the store, the check of each file before its write remains
-        for lease in (await context.call("lease.list", allWorkspaces=True)).leases:
+    # If the store is down, continue without leases. The undo still checks each file just before writing it.
+    with suppress(ClaudeBenchError):
+        reply = await context.call("lease.list", allWorkspaces=True)
+        for lease in reply.leases:
             if lease.checkout.startswith(f"{checkouts.host}:"):
-                leased[f"{lease.checkout.partition(':')[2]}/{lease.path}"] = lease.instance_id
+                _host, _, root = lease.checkout.partition(":")
+                leased[f"{root}/{lease.path}"] = lease.instance_id
     return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased)
 
 

@@ -3,10 +3,13 @@
 -- uses  agent_sessions event
 -- KEYS  destroyed
 -- ARGV  given_ms actor meta call payload loss text
--- `loss` (JSON, or '') is what it has destroyed, `text` the message about that. Returns {position}.
+-- `loss` (JSON, or '') describes the uncommitted work that the call destroyed. A loss is stored for the user, and the
+-- message `text` is sent to the agent. Returns {position}.
 if loss ~= '' then
-  local KEPT_MS, KEPT_MAX = 86400000, 20
-  redis.call('ZADD', k_destroyed, string.sub(call, #'c-' + 1), string.format('%d ', now_ms) .. loss)
+  local KEPT_MS = 86400000
+  local KEPT_MAX = 20
+  local call_number = string.sub(call, #'c-' + 1)
+  redis.call('ZADD', k_destroyed, call_number, string.format('%d ', now_ms) .. loss)
   redis.call('ZREMRANGEBYRANK', k_destroyed, 0, -1 - KEPT_MAX)
   redis.call('PEXPIRE', k_destroyed, KEPT_MS)
   send_message(session_of(actor), '', nil, text)

@@ -3,7 +3,8 @@
 -- flags  allow-oom
 -- uses  agent_sessions runs
 -- ARGV  given_ms instance
--- Returns its number, or 0.
-local n = current_task(instance)
-if n == 0 then n = current_task(session_of(instance)) end
-return n > 0 and n or tonumber(started_for(instance) or 0)
+-- Returns the task's number, or 0.
+local task_number = current_task(instance)
+if task_number == 0 then task_number = current_task(session_of(instance)) end
+if task_number > 0 then return task_number end
+return tonumber(started_for(instance) or 0)
