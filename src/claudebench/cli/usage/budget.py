@@ -1,4 +1,4 @@
-"""`claudebench budget`."""
+"""`claudebench budget`: shows, sets and raises the limits on tokens and dollars."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 @click.group("budget", cls=SectionedGroup, invoke_without_command=True, epilog=example("claudebench budget"))
 @click.pass_context
 def app(context: click.Context) -> None:
-    """Limit what agents use for a task and on a day. Without a command, show the budgets."""
-    if not context.invoked_subcommand:
+    """Limit what agents use per task and per day. Without a command, show the budgets."""
+    if not context.invoked_subcommand:  # `budget set` without options shows them
         set_.invoke(set_.make_context("set", [], context))
 
 
@@ -30,28 +30,39 @@ def app(context: click.Context) -> None:
 @json_option
 def set_(client: TerminalClient, task: str | None, day: str | None, json: bool) -> None:
     """Stop agents when they have used this much. Without an amount, only show the budgets."""
-    found = client.call("budget.set", task=task or "", day=day or "") if task or day else client.call("budget.get")
-    (output.print_json if json else print_budgets)(found)
+    reply = client.call("budget.set", task=task or "", day=day or "") if task or day else client.call("budget.get")
+    if json:
+        output.print_json(reply)
+    else:
+        _print_budgets(reply)
 
 
 @app.command("raise", epilog=example("claudebench budget raise t-17"))
 @click.argument("name", help="A task, or `day`.")
 @with_creating_client
 def raise_(client: TerminalClient, name: str) -> None:
-    """Let one task, or today, use its budget once more."""
+    """Give a task, or today, its full budget again."""
     limit = client.call("budget.raise", id=name)["limit"]
     state = f"you have set no limit for {name}" if limit == "none" else f"the limit is now {limit}"
-    output.print_text(f"{state}; workers go on by themselves, ask other agents to continue")
+    output.print_text(f"{state}; workers resume automatically, ask other agents to continue")
 
 
-def print_budgets(found: dict[str, Any]) -> None:
-    """Print the reply of `budget.get`."""
-    lines = [f"{_name(each)}{Amount.parse(each['limit'])} for each {each['id']}" for each in found["budgets"]]
-    for each in found["uses"]:
-        step = f"; to go on: {each['nextStep']}" if each["used"] >= each["limit"] else ""
-        lines.append(_name(each) + each["notice"] + step)
+def _print_budgets(reply: dict[str, Any]) -> None:
+    """Print the budgets in a reply of `budget.get`, and how much of each is used."""
+    from msgspec import convert
+
+    from claudebench.client.generated.types import BudgetList
+
+    budget_list = convert(reply, BudgetList)
+    lines = [
+        f"{_member_prefix(budget.member)}{Amount.parse(budget.limit)} for each {budget.id}"
+        for budget in budget_list.budgets
+    ]
+    for use in budget_list.uses:
+        hint = f"; to continue: {use.next_step}" if use.used >= use.limit else ""
+        lines.append(_member_prefix(use.member) + use.notice + hint)
     output.print_text("\n".join(lines) or "no budget is set; see: claudebench budget set --help")
 
 
-def _name(budget: dict[str, Any]) -> str:
-    return f"{budget['member']}: " if budget["member"] else ""
+def _member_prefix(member: str) -> str:
+    return f"{member}: " if member else ""

@@ -16,11 +16,11 @@ from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
-    from claudebench.domains.usage.model import UsageList, UsageRow
+    from claudebench.domains.usage.model import AgentLimit, UsageRow
 
 GROUPS = ("day", "workspace", "member", "agent", "model", "session", "subagent", "task")
 TASKS_SHOWN = 5
-DAY_MIN = 1440
+MINUTES_PER_DAY = 1440
 
 
 @click.command(epilog=example("claudebench usage --by day --by model --days 7"))
@@ -29,7 +29,7 @@ DAY_MIN = 1440
 @server_options
 @json_option
 def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
-    """Show the tokens that agents have used in all repositories, and about what they cost."""
+    """Show the tokens that agents have used in all repositories, and their estimated cost."""
     from msgspec import convert
 
     from claudebench.cli.client import connect
@@ -37,55 +37,72 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
 
     client = connect(**server)
     scope = {"days": days, "allWorkspaces": not server["workspace"]}
-    is_local = {"session", "subagent", "task"} & {*by}  # each workspace has its own t-1 and claude-1
-    groups = list(dict.fromkeys(("workspace", *by) if is_local else by))
+    if {"session", "subagent", "task"}.intersection(by):  # ids such as t-1 are unique only within a workspace
+        by = ("workspace", *by)
+    groups = list(dict.fromkeys(by))
     reply = client.call("usage.list", by=groups or ["agent"], **scope)
     if json:
         output.print_json(reply)
         return
-    found = convert(reply, UsageList)
+    report = convert(reply, UsageList)
     if groups:
-        _print_groups(client, groups, found.rows)
+        _print_groups(client, groups, report.rows)
     else:
-        agents = " · ".join(_describe_agent(each, found) for each in found.rows)
-        _print_line("today" if days == 1 else f"{days} days", found.total, agents)
-        _print_tasks(client, convert(client.call("usage.list", by=["workspace", "task"], **scope), UsageList).rows)
-    for reason in found.total.unknown:
+        agents = " · ".join(_describe_agent(row, report.limits) for row in report.rows)
+        _print_line("today" if days == 1 else f"{days} days", report.total, agents)
+        tasks_reply = client.call("usage.list", by=["workspace", "task"], **scope)
+        _print_tasks(client, convert(tasks_reply, UsageList).rows)
+    for reason in report.total.unknown:
         output.print_note(f"some usage is unknown: {reason}; see claudebench doctor")
-    if found.total.unpriced and "model" not in by:
+    if report.total.unpriced and "model" not in by:
         output.print_note("some requests have no price; to see their models: claudebench usage --by model")
 
 
 def _print_groups(client: TerminalClient, by: list[str], rows: list[UsageRow]) -> None:
-    places = short_names(client, [each.group for each in rows if "workspace" in by])
+    """Print a table with a column for each name in `by`, followed by the counts and the cost."""
+    workspace_names = short_names(client, [row.group for row in rows] if "workspace" in by else [])
     lines = []
     for row in rows:
-        names = (places[row.group[each]] if each == "workspace" else row.group[each] or "-" for each in by)
-        kinds = (row.requests, row.input, row.cache_read, row.cache_write, row.output) if row.requests else [""] * 5
-        lines.append((*names, *kinds, row.describe_tokens(), row.describe_cost()))
+        labels = {column: row.group[column] or "-" for column in by}
+        if "workspace" in by:
+            labels["workspace"] = workspace_names[row.group["workspace"]]
+        counts: list[int | str] = [row.requests, row.input, row.cache_read, row.cache_write, row.output]
+        if not row.requests:  # the usage is unknown, so zeros would mislead
+            counts = [""] * len(counts)
+        lines.append((*labels.values(), *counts, row.describe_tokens(), row.describe_cost()))
     output.print_table((*by, "requests", "input", "cache read", "cache write", "output", "tokens", "cost"), lines)
 
 
 def _print_tasks(client: TerminalClient, rows: list[UsageRow]) -> None:
-    tasks = sorted((each for each in rows if each.group["task"]), key=lambda each: (-each.microdollars, -each.total))
-    places = short_names(client, [each.group for each in tasks])
-    for row in tasks[:TASKS_SHOWN]:
-        client.select_workspace(row.group["workspace"])
-        about = "deleted"
+    """Print the most expensive tasks, each with its workspace, status and text."""
+    task_rows = [row for row in rows if row.group["task"]]
+    task_rows.sort(key=lambda row: (row.microdollars, row.total), reverse=True)
+    workspace_names = short_names(client, [row.group for row in task_rows])
+    for row in task_rows[:TASKS_SHOWN]:
+        workspace = row.group["workspace"]
+        task_id = row.group["task"]
+        client.select_workspace(workspace)
+        description = "deleted"
         with suppress(NotFound):
-            about = "{status}: {text}".format_map(client.call("task.get", id=row.group["task"]))
-        _print_line(row.group["task"], row, f"{places[row.group['workspace']]}, {about}")
+            task = client.call("task.get", id=task_id)
+            description = f"{task['status']}: {task['text']}"
+        _print_line(task_id, row, f"{workspace_names[workspace]}, {description}")
 
 
-def _print_line(name: str, row: UsageRow, about: str) -> None:
-    output.print_rows([[f"{name:<7}  {row.describe_tokens('tokens'):<14}  {row.describe_cost():<13}  {about}".strip()]])
+def _print_line(label: str, row: UsageRow, description: str) -> None:
+    line = f"{label:<7}  {row.describe_tokens('tokens'):<14}  {row.describe_cost():<13}  {description}"
+    output.print_rows([[line.strip()]])
 
 
-def _describe_agent(row: UsageRow, found: UsageList) -> str:
+def _describe_agent(row: UsageRow, limits: list[AgentLimit]) -> str:
+    """Return an agent's usage and subscription limits: `codex $1.20 (62 % of its 5-hour limit, resets 14:00)`."""
     agent = row.group["agent"]
-    limits = ""
-    for each in (each for each in found.limits if each.agent == agent):
-        reset = strftime("%H:%M" if each.minutes <= DAY_MIN else "%a %H:%M", localtime(each.resets_at_ms / 1000))
-        limits += f" ({each.describe()}, resets {reset})"
+    name = KNOWN_AGENTS[agent].program if agent in KNOWN_AGENTS else agent
     amount = row.describe_cost().removeprefix("about ") if row.microdollars else row.describe_tokens("tokens")
-    return f"{KNOWN_AGENTS[agent].program if agent in KNOWN_AGENTS else agent} {amount}{limits}"
+    text = f"{name} {amount}"
+    for limit in limits:
+        if limit.agent == agent:
+            time_format = "%H:%M" if limit.minutes <= MINUTES_PER_DAY else "%a %H:%M"
+            reset_time = strftime(time_format, localtime(limit.resets_at_ms / 1000))
+            text += f" ({limit.describe()}, resets {reset_time})"
+    return text

@@ -1,1 +1,1 @@
-"""What the requests of agents to their models use: tokens and dollars."""
+"""Counts the tokens and dollars that agents spend on model requests, and enforces budgets."""

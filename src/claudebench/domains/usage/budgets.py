@@ -1,4 +1,9 @@
-"""Budgets for a task and for a day. Each check compares them with the usage, so a new day needs no further step."""
+"""Budgets per task and per day.
+
+A budget's amount is a setting. Each task or day under that budget also has a state hash in the store, which holds its
+raised limit and the notices already sent. Every check compares the limit with the recorded usage, so nothing has to be
+reset when a new day begins.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,7 @@ import re
 from typing import Annotated
 
 import msgspec
-from msgspec import UNSET, Meta
+from msgspec import Meta
 
 from claudebench.amounts import Amount
 from claudebench.core.cluster.halts import TOPIC, BudgetCheck, BudgetUse, Halts
@@ -27,28 +32,36 @@ from claudebench.identity import member_of
 
 BUDGET = LuaScript(__package__, "budget")
 SCRIPTS = (BUDGET,)
-WARN_AT = 0.8
-ALWAYS_RUNS = re.compile(r"(mcp_+)?claudebench[_.]+(comment|finish)_task")  # as the agents name these tools
-RAISE = "claudebench budget raise"
-FINISH = "Write your notes with comment_task now, then finish the task if you can. At the limit, your turn is ended."
+WARN_AT = 0.8  # the used share of a budget at which an agent is warned
+# The tools that an agent may call even over budget, to wrap up its task. Agents spell their names differently.
+WRAP_UP_TOOLS = re.compile(r"(mcp_+)?claudebench[_.]+(comment|finish)_task")
+SETTINGS_KEY = ""  # makes budget.lua use the hash of configured amounts instead of a state hash
+RAISE_COMMAND = "claudebench budget raise"
+ADVICE = "Write your notes with comment_task now, then finish the task if you can. At the limit, your turn is ended."
 
 
 class SetBudgets(EmptyRequest):
+    """A request to set or remove budgets (`budget.set`). An empty field leaves that budget unchanged."""
+
     task: Annotated[str, Meta(description="For each task: dollars as 3usd, tokens as 2M, or none")] = ""
     day: Annotated[str, Meta(description="For each day, in all workspaces together")] = ""
 
 
 class RaiseBudget(EmptyRequest):
+    """A request to raise the limit of one task or of today (`budget.raise`)."""
+
     id: Annotated[str, Meta(max_length=24, description="A task, or `day`")]
 
 
 class CheckBudgets(EmptyRequest, rename="camel"):
+    """A request to check whether the caller's agents may continue (`budget.check`)."""
+
     task_id: Annotated[TaskId | None, Meta(description="Also check the budget of this task")] = None
     tool: Annotated[str, Meta(description="For hooks: the tool that the session calls")] = ""
 
 
 class BudgetLimit(EventPayload):
-    """`id` is `day`, `task` for each task, or one task. `member` is '' if the budget covers all agents."""
+    """A budget's limit. `id` is `day`, `task` (every task) or a task's id. `member` is '' if it covers all agents."""
 
     id: str
     limit: str
@@ -56,14 +69,14 @@ class BudgetLimit(EventPayload):
 
 
 class BudgetList(msgspec.Struct):
-    """The budgets that cover the agents of the caller, and their use today and by the tasks of sessions."""
+    """The budgets that cover the caller's agents, and how much today and the sessions' tasks have used."""
 
     budgets: list[BudgetLimit]
     uses: list[BudgetUse]
 
 
 EVENTS = (
-    EventType("budget.changed", "a person set, removed or raised a budget", BudgetLimit),
+    EventType("budget.changed", "a user set, removed or raised a budget", BudgetLimit),
     EventType("budget.reached", "a budget was found to be used up", BudgetLimit),
 )
 
@@ -71,37 +84,41 @@ EVENTS = (
 @handler("budget.set", right="person", policy=UNLIMITED)
 async def set_budgets(request: SetBudgets, context: Context, halts: Halts) -> BudgetList:
     """Limit the tokens or dollars of each task and of each day. A member limits only their own agents."""
-    changes = {kind: text for kind, text in msgspec.structs.asdict(request).items() if text}
-    for text in set(changes.values()) - {"none"}:
-        Amount.parse(text)
+    amounts = {kind: text for kind, text in msgspec.structs.asdict(request).items() if text}
+    for text in amounts.values():
+        if text != "none":
+            Amount.parse(text)  # validate all amounts before storing any
     member = "" if context.is_operator else context.identity.member
-    for kind, text in changes.items():
-        await _swap(halts, "", f"{member}/{kind}", text)
+    for kind, text in amounts.items():
+        await _get_and_set(halts, SETTINGS_KEY, f"{member}/{kind}", text)
         context.has_changed = True
-        await _append(halts, context, "budget.changed", BudgetLimit(kind, text, member))
+        await _emit_event(halts, context, "budget.changed", BudgetLimit(kind, text, member))
     await halts.servers.confirm(TOPIC)
     return msgspec.convert(await context.call("budget.get"), BudgetList)
 
 
 @handler("budget.raise", right="person", policy=UNLIMITED)
 async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usage: UsageStore) -> BudgetLimit:
-    """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
+    """Give a task, or today, its full budget again, counted from now. A task that was waiting for this resumes."""
     task = None if request.id == "day" else await context.call("task.get", id=request.id)
     member = "" if context.is_operator else context.identity.member
     uses = await _measure(halts, usage, context.workspace, member, task_number(task.id) if task else 0)
     raised = BudgetLimit(request.id, "none", member)
-    for name, use in uses.items():  # that of the operators comes first
-        if use.id == request.id and use.member != member and use.used >= use.limit:
-            raise Conflict(f"{use.notice}, and only an operator can raise it")
-        if use.id == request.id and use.member == member:
+    # The operator's budget comes first, so a member's request fails before it changes anything.
+    for state_key, use in uses.items():
+        if use.id != request.id:
+            continue
+        if use.member == member:
             amount = Amount.parse(use.amount)
             limit = use.used + amount.value
-            await _swap(halts, name, "limit", limit)
+            await _get_and_set(halts, state_key, "limit", limit)
             context.has_changed = True
-            raised = BudgetLimit(use.id, str(amount._replace(value=limit)), member)
-            await _append(halts, context, "budget.changed", raised)
-    if task and task.question and task.question.kind == "budget":  # also if the budget was removed
-        await context.call("task.answer", id=task.id, epoch=task.epoch, text="The budget was raised. Go on.")
+            raised = BudgetLimit(use.id, str(Amount(limit, amount.is_dollars)), member)
+            await _emit_event(halts, context, "budget.changed", raised)
+        elif use.used >= use.limit:
+            raise Conflict(f"{use.notice}, and only an operator can raise it")
+    if task and task.question and task.question.kind == "budget":  # resume it even if the budget was removed since
+        await context.call("task.answer", id=task.id, epoch=task.epoch, text="The budget was raised. Continue.")
     elif raised.limit == "none":
         raise Conflict(f"you have set no budget that covers {request.id}; see: claudebench budget")
     return raised
@@ -109,13 +126,15 @@ async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usa
 
 @handler("budget.get", right="read", changes=False, policy=UNLIMITED)
 async def get_budgets(request: EmptyRequest, context: Context, halts: Halts, usage: UsageStore) -> BudgetList:  # noqa: ARG001
-    """Return the budgets for the agents of the caller, and how much of them is used."""
+    """Return the budgets for the caller's agents, and how much of each is used."""
     member = context.identity.member
     limits = _list_limits(halts, member)
     uses = await _measure(halts, usage, context.workspace, member)
-    for each in (await context.call("session.list", allWorkspaces=True)).sessions if limits else ():
-        if each.task and member_of(each.instance_id) == member:
-            uses |= await _measure(halts, usage, each.workspace, member, task_number(each.task.id))
+    if limits:
+        reply = await context.call("session.list", allWorkspaces=True)
+        for session in reply.sessions:
+            if session.task and member_of(session.instance_id) == member:
+                uses |= await _measure(halts, usage, session.workspace, member, task_number(session.task.id))
     return BudgetList(limits, list(uses.values()))
 
 
@@ -123,7 +142,7 @@ async def get_budgets(request: EmptyRequest, context: Context, halts: Halts, usa
 async def check(
     request: CheckBudgets, context: Context, halts: Halts, usage: UsageStore, counter: UsageCounter
 ) -> BudgetCheck:
-    """Return the budget that stops the agents of the caller. Usage that is unknown stops nothing."""
+    """Return the used-up budget that stops the caller's agents, or any new warnings. Unknown usage is not counted."""
     if context.workspace == CHECK_WORKSPACE:  # `init` and `doctor` try the agents with a scripted model
         return BudgetCheck()
     task = task_number(request.task_id) if request.task_id else 0
@@ -131,56 +150,84 @@ async def check(
     warnings = []
     await counter.wait(context.metadata.session_id)
     if request.tool and instance and not task:
-        task = (await usage.find_owner(context.workspace, instance)).task
-    for name, use in (await _measure(halts, usage, context.workspace, context.identity.member, task)).items():
+        owner = await usage.find_owner(context.workspace, instance)
+        task = owner.task
+    uses = await _measure(halts, usage, context.workspace, context.identity.member, task)
+    # Flags in the state hash ensure one event per limit, and one warning per limit and agent.
+    for state_key, use in uses.items():
         if use.used >= use.limit:
-            if not await _swap(halts, name, f"reached {use.limit}", 1):
-                await _append(halts, context, "budget.reached", BudgetLimit(use.id, use.amount, use.member))
-            return BudgetCheck(UNSET if ALWAYS_RUNS.fullmatch(request.tool) else use)
-        is_near = request.tool and use.used >= WARN_AT * use.limit
-        if is_near and not await _swap(halts, name, f"warned {use.limit} {context.workspace} {instance}", 1):
-            warnings.append(f"Note that {use.notice}. {FINISH}")
+            was_reported = await _get_and_set(halts, state_key, f"reached {use.limit}", 1)
+            if not was_reported:
+                await _emit_event(halts, context, "budget.reached", BudgetLimit(use.id, use.amount, use.member))
+            if WRAP_UP_TOOLS.fullmatch(request.tool):
+                return BudgetCheck()
+            return BudgetCheck(reached=use)
+        if request.tool and use.used >= WARN_AT * use.limit:
+            was_warned = await _get_and_set(halts, state_key, f"warned {use.limit} {context.workspace} {instance}", 1)
+            if not was_warned:
+                warnings.append(f"Note that {use.notice}. {ADVICE}")
     return BudgetCheck(warnings=warnings)
 
 
 def _list_limits(halts: Halts, member: str) -> list[BudgetLimit]:
-    names = [(who, kind) for kind in ("day", "task") for who in sorted({"", member})]
-    return [BudgetLimit(kind, text, who) for who, kind in names if (text := halts.budgets.get(f"{who}/{kind}"))]
+    """Return the configured budgets that apply to a member. For each kind, the operator's ('') comes first."""
+    owners = ("", member) if member else ("",)
+    limits = []
+    for kind in ("day", "task"):
+        for owner in owners:
+            amount = halts.budgets.get(f"{owner}/{kind}")
+            if amount:
+                limits.append(BudgetLimit(kind, amount, owner))
+    return limits
 
 
 async def _measure(halts: Halts, usage: UsageStore, workspace: str, member: str, task: int = 0) -> dict[str, BudgetUse]:
-    """Return the budgets of today and of a task, by name. A name has the amount, so a new one ends all raises."""
-    limits = [each for each in _list_limits(halts, member) if task or each.id == "day"]
-    if not limits:
+    """Return how much of today's budgets and of a task's budgets is used, by the key of each budget's state hash."""
+    budgets = [budget for budget in _list_limits(halts, member) if task or budget.id == "day"]
+    if not budgets:
         return {}
-    found = {}
+    uses = {}
     totals = await usage.read_totals(workspace, member, task)
-    for each in limits:
-        amount = Amount.parse(each.limit)
-        place = ""
-        id_ = "day"
-        spent = totals.member_day if each.member else totals.day
-        if each.id == "task":
-            place = workspace
-            id_ = f"t-{task}"
+    for budget in budgets:
+        if budget.id == "task":
+            task_workspace = workspace
+            budget_id = f"t-{task}"
             spent = totals.task
-        name = f"{each.member}/{place or usage.today()}/{id_}/{each.limit}"
+        else:
+            task_workspace = ""
+            budget_id = "day"
+            spent = totals.member_day if budget.member else totals.day
+        # The key includes the configured amount, so changing a budget cancels earlier raises.
+        state_key = f"{budget.member}/{task_workspace or usage.today()}/{budget_id}/{budget.limit}"
+        amount = Amount.parse(budget.limit)
+        raised_limit = await _get_and_set(halts, state_key, "limit")
+        limit = int(raised_limit) if raised_limit else amount.value
         used = spent.microdollars if amount.is_dollars else spent.tokens
-        limit = int(await _swap(halts, name, "limit") or amount.value)
+
+        subject = budget_id if task_workspace else "today"
         state = "used up" if used >= limit else f"{100 * used // limit} % used"
-        figures = f"{amount.describe(used)} of {amount._replace(value=limit)}"
+        figures = f"{amount.describe(used)} of {Amount(limit, amount.is_dollars)}"
         if amount.is_dollars and spent.unpriced:
             figures += "; requests without a price are missing, see claudebench doctor"
-        notice = f"the budget of {id_ if place else 'today'} is {state} ({figures})"
-        found[name] = BudgetUse(place, id_, each.member, each.limit, used, limit, notice, f"{RAISE} {id_}")
-    return found
+        uses[state_key] = BudgetUse(
+            workspace=task_workspace,
+            id=budget_id,
+            member=budget.member,
+            amount=budget.limit,
+            used=used,
+            limit=limit,
+            notice=f"the budget of {subject} is {state} ({figures})",
+            next_step=f"{RAISE_COMMAND} {budget_id}",
+        )
+    return uses
 
 
-async def _swap(halts: Halts, name: str, field: str, value: str | int = "") -> bytes:
-    return bytes(await halts.connection.run(BUDGET, NO_WORKSPACE, name, field, value))
+async def _get_and_set(halts: Halts, key: str, field: str, value: str | int = "") -> bytes:
+    """Return a field of a budget hash, or b''. If `value` is given, also replace the field; `none` deletes it."""
+    return bytes(await halts.connection.run(BUDGET, NO_WORKSPACE, key, field, value))
 
 
-async def _append(halts: Halts, context: Context, type_: str, budget: BudgetLimit) -> None:
+async def _emit_event(halts: Halts, context: Context, type_: str, budget: BudgetLimit) -> None:
     await halts.log.append(context.origin(), type_, budget.id, msgspec.json.encode(budget))
 
 

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.agents.transcripts import COUNT_MAX, REQUESTS_MAX, TEXT_MAX
-from claudebench.amounts import UNKNOWN, format_cost, format_number
+from claudebench.amounts import MICRODOLLARS_PER_DOLLAR, UNKNOWN, format_cost, format_number
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.domains.tasks.model import TaskId
 
@@ -35,7 +35,7 @@ class ReportedRequest(msgspec.Struct, rename="camel"):
 
 
 class ReportedLimit(msgspec.Struct, rename="camel"):
-    """The used share of a limit of a subscription, which lasts for `minutes`."""
+    """A subscription's usage limit: the length of its period in `minutes`, and the `percent` used."""
 
     minutes: Count
     percent: Annotated[float, Meta(ge=0, le=COUNT_MAX)]
@@ -43,7 +43,7 @@ class ReportedLimit(msgspec.Struct, rename="camel"):
 
 
 class ReportUsage(EmptyRequest, kw_only=True, rename="camel"):
-    """usage.report."""
+    """A report of a session's model requests and subscription limits (`usage.report`)."""
 
     agent: Annotated[Name, Meta(description="Name of the agent program, such as claude-code")]
     requests: Annotated[list[ReportedRequest], Meta(max_length=REQUESTS_MAX, description="Requests to models")] = (
@@ -52,20 +52,20 @@ class ReportUsage(EmptyRequest, kw_only=True, rename="camel"):
     limits: Annotated[list[ReportedLimit], Meta(max_length=10, description="Limits of the subscription")] = (
         msgspec.field(default_factory=list)
     )
-    unknown: Annotated[Name, Meta(description="Why requests of the session cannot be counted")] = ""
+    unknown: Annotated[Name, Meta(description="Why the session's requests cannot be counted")] = ""
     worker_task: Annotated[TaskId | None, Meta(description="Id of the task for which a worker runs the agent")] = None
 
 
 class UsageCounted(msgspec.Struct):
-    """`counted` is the number of requests that were new or have grown."""
+    """The result of a usage report. `counted` is the number of requests that were new or had more tokens."""
 
     counted: int
 
 
 class ListUsage(EmptyRequest, kw_only=True, rename="camel"):
-    """usage.list."""
+    """A request for the summed usage of some days or tasks (`usage.list`)."""
 
-    by: Annotated[list[UsageGroup], Meta(max_length=8, description="What has a row of its own")] = msgspec.field(
+    by: Annotated[list[UsageGroup], Meta(max_length=8, description="Fields to group the rows by")] = msgspec.field(
         default_factory=list
     )
     days: Annotated[int, Meta(ge=1, le=KEPT_DAYS, description="Number of days up to today")] = 1
@@ -104,8 +104,11 @@ class UsageRow(msgspec.Struct, rename="camel"):
 
     def describe_cost(self) -> str:
         """Return `about $6.20`, with `+` if requests or prices are missing, or `cost unknown`."""
-        more = "+" if self.unknown or self.unpriced else ""
-        return format_cost(None) if more and not self.microdollars else format_cost(self.microdollars / 1e6) + more
+        is_incomplete = bool(self.unknown or self.unpriced)
+        if is_incomplete and not self.microdollars:
+            return format_cost(None)
+        cost = format_cost(self.microdollars / MICRODOLLARS_PER_DOLLAR)
+        return f"{cost}+" if is_incomplete else cost
 
 
 class AgentLimit(ReportedLimit):
@@ -115,14 +118,15 @@ class AgentLimit(ReportedLimit):
     member: str
 
     def describe(self) -> str:
-        """Return `62 % of its 5-hour limit`, or of that of a member."""
-        period = f"{self.minutes / 60:.3g}-hour" if self.minutes % 1440 else f"{self.minutes // 1440}-day"
+        """Return a text such as `62 % of its 5-hour limit`, or `62 % of ada's 7-day limit` for a member."""
+        days, extra_minutes = divmod(self.minutes, 24 * 60)
+        period = f"{self.minutes / 60:.3g}-hour" if extra_minutes else f"{days}-day"
         whose = f"{self.member}'s" if self.member else "its"
         return f"{self.percent:.0f} % of {whose} {period} limit"
 
 
 class UsageList(msgspec.Struct):
-    """`rows` are sorted by their groups, and `total` is their sum. `today` is the local date of the server."""
+    """A usage table. `rows` are sorted by group, and `total` is their sum. `today` is the server's local date."""
 
     today: str
     total: UsageRow

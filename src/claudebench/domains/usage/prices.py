@@ -22,44 +22,66 @@ if TYPE_CHECKING:
 MODELS_MAX = 200
 
 Tiers = list[tuple[int, list[float]]]
-"""Ascending prompt sizes, each with microdollars per token of input, output, cache read, write, and one-hour write."""
+"""A model's price tiers as (minimum prompt tokens, rates), smallest first. Empty if the model has no known price.
+
+The rates are microdollars per token, in the order input, output, cache read, cache write, one-hour cache write.
+"""
 
 
 class Prices:
-    """The prices of the setting `prices`, and those of the first 200 other models. A new model takes about a second."""
+    """The price list for models. The `prices` setting takes precedence over the genai-prices library.
+
+    A lookup in the library takes about a second, so its result is cached. At most `MODELS_MAX` models are looked up.
+    """
 
     def __init__(self, setting: str | None) -> None:
-        self._own: dict[str, Tiers] = {}
+        """Parse the setting, whose entries are `MODEL=INPUT/OUTPUT` or `MODEL=INPUT/OUTPUT/CACHE_READ/CACHE_WRITE`."""
+        self._configured: dict[str, Tiers] = {}
         for entry in (setting or "").replace(",", " ").split():
-            model, numbers = entry.split("=")
-            uncached, output, *cache = map(float, numbers.split("/"))
-            read, write = cache or (uncached, uncached)
-            self._own[model] = [(0, [uncached, output, read, write, write])]
-        self._listed: dict[str, asyncio.Task[Tiers]] = {}
-        self._lookup = ThreadedFunction(_run_lookup, "prices")
+            model, rates = entry.split("=")
+            input_rate, output_rate, *cache_rates = map(float, rates.split("/"))
+            if not cache_rates:
+                cache_rates = [input_rate, input_rate]
+            read_rate, write_rate = cache_rates
+            self._configured[model] = [(0, [input_rate, output_rate, read_rate, write_rate, write_rate])]
+        self._lookups: dict[str, asyncio.Task[Tiers]] = {}
+        self._lookup_thread = ThreadedFunction(_run_lookup, "prices")
 
     async def estimate(self, requests: Sequence[ReportedRequest]) -> list[int | None]:
-        """Return the microdollars of each request, or None. A cost of 0 from an agent means that it has no price."""
-        return [each.microdollars or _calculate(each, await self._find_tiers(each.model)) for each in requests]
+        """Return each request's cost in microdollars, or None if unknown. The agent's own figure is preferred."""
+        costs = []
+        for request in requests:
+            cost = request.microdollars
+            if not cost:  # an agent reports 0 if it does not know the price
+                cost = _calculate_cost(request, await self._find_tiers(request.model))
+            costs.append(cost)
+        return costs
 
     async def _find_tiers(self, model: str) -> Tiers:
-        if model in self._own:
-            return self._own[model]
-        if model not in self._listed and len(self._listed) < MODELS_MAX:
-            self._listed[model] = asyncio.create_task(self._lookup.call(model))
-        return await asyncio.shield(self._listed[model]) if model in self._listed else []
+        """Return a model's configured prices, or else look them up. Concurrent callers share one lookup."""
+        if model in self._configured:
+            return self._configured[model]
+        if model not in self._lookups:
+            if len(self._lookups) >= MODELS_MAX:
+                return []
+            self._lookups[model] = asyncio.create_task(self._lookup_thread.call(model))
+        return await asyncio.shield(self._lookups[model])
 
 
-def _calculate(request: ReportedRequest, tiers: Tiers) -> int | None:
-    hour = min(request.cache_write_hour, request.cache_write)
-    counts = (request.input, request.output, request.cache_read, request.cache_write - hour, hour)
-    for size, rates in reversed(tiers):
-        if request.input + request.cache_read + request.cache_write >= size:
+def _calculate_cost(request: ReportedRequest, tiers: Tiers) -> int | None:
+    """Return a request's microdollars in the highest tier that its prompt reaches, or None without tiers."""
+    one_hour_writes = min(request.cache_write_hour, request.cache_write)
+    other_writes = request.cache_write - one_hour_writes
+    counts = (request.input, request.output, request.cache_read, other_writes, one_hour_writes)
+    prompt_tokens = request.input + request.cache_read + request.cache_write
+    for prompt_tokens_min, rates in reversed(tiers):
+        if prompt_tokens >= prompt_tokens_min:
             return round(sum(count * rate for count, rate in zip(counts, rates, strict=True)))
     return None
 
 
 def _run_lookup(model: str) -> Tiers:
+    """Look up a model's prices by running this module as a child process. Return no tiers if that fails."""
     command = (sys.executable, "-P", "-m", __name__, model)
     try:
         return list(json.loads(subprocess.check_output(command, timeout=60)))  # noqa: S603 - a fixed program
@@ -68,7 +90,8 @@ def _run_lookup(model: str) -> Tiers:
         return []
 
 
-def _read_list(model: str) -> Tiers:
+def _read_library_tiers(model: str) -> Tiers:
+    """Return the prices that genai-prices lists for a model. A missing cache price defaults to the input price."""
     from genai_prices import Usage, calc_price, types  # noqa: PLC0415 - without `UpdatePrices` it uses no network
 
     for provider in (None, "aws", "openrouter"):  # the maker of the model, then resellers with other names for it
@@ -77,17 +100,34 @@ def _read_list(model: str) -> Tiers:
             read = listed.cache_read_mtok or listed.input_mtok
             write = listed.cache_write_mtok or listed.input_mtok
             prices = (listed.input_mtok, listed.output_mtok, read, write, listed.cache_write_1h_mtok or write)
-            sizes = sorted({0, *(tier.start + 1 for each in prices for tier in getattr(each, "tiers", ()))})
-            return [(size, [float(types.calc_unit_price(each, 1, size, 1)) for each in prices]) for size in sizes]
+            thresholds = {0}
+            for price in prices:  # either a plain number, or an object with tiers
+                thresholds.update(tier.start + 1 for tier in getattr(price, "tiers", ()))
+            tiers = []
+            for prompt_tokens in sorted(thresholds):
+                # The library's dollars per million tokens equal microdollars per token.
+                rates = [float(types.calc_unit_price(price, 1, prompt_tokens, 1)) for price in prices]
+                tiers.append((prompt_tokens, rates))
+            return tiers
     return []
 
 
 def _list_versions(model: str) -> list[str]:
-    """Return a name and its earlier minor versions, since agents use a new model before the library lists it."""
-    found = re.fullmatch(r"(.*?-[0-9][-.])([0-9])(-.*)?", model)
-    earlier = reversed(range(int(found[2]))) if found else ()
-    return [model, *(f"{found[1]}{minor}{found[3] or ''}" for minor in earlier if found)]
+    """Return a model's name and its earlier minor versions, newest first: `gpt-6.2`, `gpt-6.1`, `gpt-6.0`."""
+    match = re.fullmatch(r"(.*?-[0-9][-.])([0-9])(-.*)?", model)
+    if not match:
+        return [model]
+    prefix, minor, suffix = match.groups(default="")
+    return [f"{prefix}{version}{suffix}" for version in range(int(minor), -1, -1)]
+
+
+def _find_closest_tiers(model: str) -> Tiers:
+    """Return the prices of a model, or of its latest listed predecessor if the library does not list it yet."""
+    for version in _list_versions(model):
+        if tiers := _read_library_tiers(version):
+            return tiers
+    return []
 
 
 if __name__ == "__main__":
-    json.dump(next(filter(None, map(_read_list, _list_versions(sys.argv[1]))), []), sys.stdout)
+    json.dump(_find_closest_tiers(sys.argv[1]), sys.stdout)

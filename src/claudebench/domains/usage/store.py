@@ -1,4 +1,8 @@
-"""The counts in the store. All are under `_`, so that one script counts a request once and adds it to every total."""
+"""Stores usage counts.
+
+Each scope (a day, or a task) is a hash with one row per `UsageKey`, plus totals. All scopes are kept outside the
+workspaces, so that a single script can deduplicate a request and add it to every total.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,18 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-SCRIPTS = COUNT, OWNER, TOTALS, LIST = tuple(LuaScript(__package__, n) for n in ("count", "owner", "totals", "list"))
+COUNT = LuaScript(__package__, "count")
+OWNER = LuaScript(__package__, "owner")
+TOTALS = LuaScript(__package__, "totals")
+LIST = LuaScript(__package__, "list")
+SCRIPTS = (COUNT, OWNER, TOTALS, LIST)
 DAY_MS = 86_400_000
-SEEN_DAYS = 7  # an older request is ignored, because its id can have been forgotten
-SCOPES_IN_CALL = 30
+SEEN_DAYS = 7  # an older request is ignored, because the record that it was already counted may have expired
+SCOPES_IN_CALL = 30  # scopes read by one script call
 
 
 class UsageKey(NamedTuple):
-    """What the requests of one stored row have in common."""
+    """The key of a stored usage row. Requests with the same key are summed."""
 
     day: str
     workspace: str
@@ -35,32 +43,44 @@ class UsageKey(NamedTuple):
     session: str = ""
     subagent: str = ""
     task: str = ""
-    unknown: str = ""
+    unknown: str = ""  # if set, the row has no counts, and this is the reason
 
 
 class UsageOwner(NamedTuple):
+    """The session, subagent ('' for none) and task number (0 for none) to which a request is charged."""
+
     session: str
     subagent: str
     task: int
 
 
-class Spent(NamedTuple):
-    tokens: int
-    microdollars: int
-    unpriced: int
+class UsageCounts(NamedTuple):
+    """The sums in a usage row. They are stored as a list, and count.lua relies on this order."""
+
+    requests: int = 0
+    input: int = 0
+    cache_read: int = 0
+    cache_write: int = 0
+    output: int = 0
+    microdollars: int = 0
+    unpriced: int = 0  # requests without a known price
+
+    @property
+    def tokens(self) -> int:
+        return self.input + self.cache_read + self.cache_write + self.output
 
 
 class UsageTotals(NamedTuple):
-    """`day` and `member_day` cover today in all workspaces; `task` covers all its days and attempts."""
+    """The totals that budgets are compared with."""
 
-    day: Spent
-    member_day: Spent
-    task: Spent
+    day: UsageCounts  # today, in all workspaces
+    member_day: UsageCounts  # the same for one member
+    task: UsageCounts  # one task, over all its days and attempts
 
 
 @dataclass(frozen=True, slots=True)
 class UsageStore:
-    """Counts are lists in the order requests, input, cache reads, cache writes, output, microdollars, unpriced."""
+    """Reads and writes the usage counts. `given_ms` overrides the clock unless it returns ''."""
 
     connection: Connection
     given_ms: Callable[[], str] = str
@@ -69,53 +89,70 @@ class UsageStore:
         return int(self.given_ms() or time() * 1000)
 
     def today(self) -> str:
-        """Return the local date of the server in ISO 8601."""
-        return name_day(self.now_ms())
+        """Return the server's local date in ISO 8601."""
+        return local_date(self.now_ms())
 
     async def find_owner(self, workspace: str, instance: str, subagent: str = "", worker_task: int = 0) -> UsageOwner:
-        """Return for what the requests of a session count now. `subagent` is the id that its agent gives one."""
-        session, found, task = await self.connection.run(
+        """Return to whom a session's requests are charged now. `subagent` is the agent program's own subagent id."""
+        session, subagent_instance, task = await self.connection.run(
             OWNER, workspace, self.given_ms(), instance, subagent, worker_task
         )
-        return UsageOwner(session.decode(), found.decode(), task)
+        return UsageOwner(session.decode(), subagent_instance.decode(), task)
 
     async def count(
         self, member: str, requests: Iterable[tuple[UsageKey, ReportedRequest, int | None]], limits: list[AgentLimit]
     ) -> int:
-        """Add requests with their microdollars, and return how many were new or have grown."""
+        """Store (key, request, microdollars) entries and subscription limits. Return how many requests added usage."""
         rows = []
-        for key, each, microdollars in requests:
-            tokens = (each.input, each.cache_read, each.cache_write, each.output)
-            counts = (1, *tokens, microdollars or 0, int(microdollars is None))
+        for key, request, microdollars in requests:
+            if key.unknown:
+                request_id = ""
+                counts = UsageCounts()
+            else:
+                request_id = f"{key.agent} {request.id}"
+                counts = UsageCounts(
+                    requests=1,
+                    input=request.input,
+                    cache_read=request.cache_read,
+                    cache_write=request.cache_write,
+                    output=request.output,
+                    microdollars=microdollars or 0,
+                    unpriced=1 if microdollars is None else 0,
+                )
             scopes = (key.day, f"{key.workspace} {key.task}") if key.task else (key.day,)
-            groups = (msgspec.json.encode(group).decode() for group in (key, key[:3]))
-            id_ = "" if key.unknown else f"{key.agent} {each.id}"
-            rows.append((id_, each.at_ms // DAY_MS, scopes, *groups, counts if id_ else (0,) * len(counts)))
-        fields = [(f"{member} {each.agent} {each.minutes}", msgspec.json.encode(each).decode()) for each in limits]
-        arguments = member, msgpack.encode(rows), msgpack.encode(fields), KEPT_DAYS, SEEN_DAYS
-        return int(await self.connection.run(COUNT, NO_WORKSPACE, *arguments))
+            group = msgspec.json.encode(key).decode()
+            short_group = msgspec.json.encode((key.day, key.workspace, key.member)).decode()  # used if a scope is full
+            utc_day = request.at_ms // DAY_MS
+            rows.append((request_id, utc_day, scopes, group, short_group, counts))
+        limit_fields = [
+            (f"{member} {limit.agent} {limit.minutes}", msgspec.json.encode(limit).decode()) for limit in limits
+        ]
+        counted = await self.connection.run(
+            COUNT, NO_WORKSPACE, member, msgpack.encode(rows), msgpack.encode(limit_fields), KEPT_DAYS, SEEN_DAYS
+        )
+        return int(counted)
 
     async def read_totals(self, workspace: str, member: str, task: int = 0) -> UsageTotals:
-        found = await self.connection.run(TOTALS, NO_WORKSPACE, self.today(), member, f"{workspace} t-{task}")
-        all_counts = (msgpack.decode(each) if each else [0] * 7 for each in found)
-        return UsageTotals(*(Spent(sum(counts[1:5]), *counts[5:7]) for counts in all_counts))
+        """Return today's total usage, a member's part of it, and a task's total usage."""
+        reply = await self.connection.run(TOTALS, NO_WORKSPACE, self.today(), member, f"{workspace} t-{task}")
+        totals = [UsageCounts(*msgpack.decode(packed)) if packed else UsageCounts() for packed in reply]
+        return UsageTotals(*totals)
 
-    async def read(self, scopes: list[str]) -> tuple[list[tuple[UsageKey, list[int]]], list[AgentLimit]]:
-        """Return the rows of days and of `workspace task`, and the limits that have not been reset."""
+    async def read(self, scopes: list[str]) -> tuple[list[tuple[UsageKey, UsageCounts]], list[AgentLimit]]:
+        """Return the rows of some scopes (`2026-12-01` or `shop t-17`), and the subscription limits still in force."""
         rows = []
-        limits = []
+        encoded_limits = []
         for start in range(0, len(scopes), SCOPES_IN_CALL):
-            some = msgpack.encode(scopes[start : start + SCOPES_IN_CALL])
-            limits, *hashes = await self.connection.run(LIST, NO_WORKSPACE, some)
-            rows += [
-                (UsageKey(*msgspec.json.decode(field)), msgpack.decode(counts))
-                for found in hashes
-                for field, counts in zip(found[::2], found[1::2], strict=True)
-                if field.startswith(b"[")
-            ]
-        decoded = (msgspec.json.decode(each, type=AgentLimit) for each in sorted(limits))
-        return rows, [each for each in decoded if each.resets_at_ms > self.now_ms()]
+            batch = msgpack.encode(scopes[start : start + SCOPES_IN_CALL])
+            encoded_limits, *hashes = await self.connection.run(LIST, NO_WORKSPACE, batch)
+            for fields_and_values in hashes:
+                for field, value in zip(fields_and_values[::2], fields_and_values[1::2], strict=True):
+                    if field.startswith(b"["):  # a key as a JSON array; the other fields hold totals
+                        rows.append((UsageKey(*msgspec.json.decode(field)), UsageCounts(*msgpack.decode(value))))
+        limits = [msgspec.json.decode(encoded, type=AgentLimit) for encoded in sorted(encoded_limits)]
+        return rows, [limit for limit in limits if limit.resets_at_ms > self.now_ms()]
 
 
-def name_day(at_ms: int) -> str:
+def local_date(at_ms: int) -> str:
+    """Return the local date of a Unix time, in ISO 8601."""
     return strftime("%Y-%m-%d", localtime(at_ms // 1000))

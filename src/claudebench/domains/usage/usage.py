@@ -1,4 +1,4 @@
-"""`usage.report` counts the requests of agents to their models, and `usage.list` adds them up."""
+"""`usage.report` counts agents' model requests, and `usage.list` adds them up."""
 
 from __future__ import annotations
 
@@ -14,32 +14,47 @@ from claudebench.domains.tasks.model import task_number
 from claudebench.domains.usage import model
 from claudebench.domains.usage.counter import NOTHING_COUNTED
 from claudebench.domains.usage.prices import Prices
-from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageKey, UsageStore, name_day
+from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageCounts, UsageKey, UsageStore, local_date
 
 
 @handler("usage.report", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
 async def report(request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices) -> model.UsageCounted:
-    """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
+    """Count the calling session's model requests, each only once. Requests older than 7 days are ignored."""
     now_ms = store.now_ms()
     member = context.identity.member
     workspace = context.workspace
-    recent = [each for each in request.requests if -DAY_MS < now_ms - each.at_ms < SEEN_DAYS * DAY_MS]
+    recent = [reported for reported in request.requests if -DAY_MS < now_ms - reported.at_ms < SEEN_DAYS * DAY_MS]
     worker_task = task_number(request.worker_task) if request.worker_task else 0
-    keys = {}
-    for subagent in {each.subagent for each in recent} | ({""} if request.unknown else set()):
-        session, name, task = await store.find_owner(workspace, context.metadata.instance_id, subagent, worker_task)
-        task_id = f"t-{task}" if task else ""
-        keys[subagent] = UsageKey(store.today(), workspace, member, request.agent, "", session, name, task_id)
-    rows = [
-        (keys[each.subagent]._replace(day=name_day(min(each.at_ms, now_ms)), model=each.model), each, microdollars)
-        for each, microdollars in zip(recent, await prices.estimate(recent), strict=True)
-    ]
+
+    # Each subagent can work on its own task. '' stands for the session itself.
+    subagents = {reported.subagent for reported in recent}
     if request.unknown:
-        rows.append((keys[""]._replace(unknown=request.unknown), model.ReportedRequest("", now_ms, ""), 0))
+        subagents.add("")
+    key_by_subagent = {}
+    for subagent in subagents:
+        owner = await store.find_owner(workspace, context.metadata.instance_id, subagent, worker_task)
+        key_by_subagent[subagent] = UsageKey(
+            day=store.today(),
+            workspace=workspace,
+            member=member,
+            agent=request.agent,
+            session=owner.session,
+            subagent=owner.subagent,
+            task=f"t-{owner.task}" if owner.task else "",
+        )
+
+    rows = []
+    for reported, microdollars in zip(recent, await prices.estimate(recent), strict=True):
+        day = local_date(min(reported.at_ms, now_ms))  # the agent's clock may be ahead
+        key = key_by_subagent[reported.subagent]._replace(day=day, model=reported.model)
+        rows.append((key, reported, microdollars))
+    if request.unknown:  # an empty row records the reason
+        key = key_by_subagent[""]._replace(unknown=request.unknown)
+        rows.append((key, model.ReportedRequest(id="", at_ms=now_ms, model=""), 0))
     limits = [
-        model.AgentLimit(each.minutes, each.percent, each.resets_at_ms, request.agent, member)
-        for each in request.limits
-        if 0 < each.resets_at_ms - now_ms < model.KEPT_DAYS * DAY_MS  # no page could show the year 50,000
+        model.AgentLimit(limit.minutes, limit.percent, limit.resets_at_ms, request.agent, member)
+        for limit in request.limits
+        if 0 < limit.resets_at_ms - now_ms < model.KEPT_DAYS * DAY_MS  # a far-future date could not be formatted
     ]
     return model.UsageCounted(await store.count(member, rows, limits))
 
@@ -48,30 +63,41 @@ async def report(request: model.ReportUsage, context: Context, store: UsageStore
 async def list_usage(request: model.ListUsage, context: Context, store: UsageStore) -> model.UsageList:
     """Return the tokens and the estimated dollars of the last days, or of some tasks. They are kept for 90 days."""
     today = date.fromisoformat(store.today())
-    days = [str(today - timedelta(days=ago)) for ago in range(request.days)]
-    rows, limits = await store.read([f"{context.workspace} {task}" for task in set(request.tasks)] or days)
-    counted = {(key.workspace, key.session) for key, counts in rows if counts[0]}
+    if request.tasks:
+        scopes = [f"{context.workspace} {task}" for task in set(request.tasks)]
+    else:
+        scopes = [str(today - timedelta(days=days_ago)) for days_ago in range(request.days)]
+    rows, limits = await store.read(scopes)
+    counted_sessions = {(key.workspace, key.session) for key, counts in rows if counts.requests}
     total = model.UsageRow.empty()
     groups: dict[tuple[str, ...], model.UsageRow] = defaultdict(model.UsageRow.empty)
     for key, counts in rows:
-        is_shown = context.identity.may_use(key.workspace) and request.all_workspaces
-        is_outdated = key.unknown in NOTHING_COUNTED and (key.workspace, key.session) in counted
-        if (is_shown or key.workspace == context.workspace) and not is_outdated:
+        is_visible = key.workspace == context.workspace or (
+            request.all_workspaces and context.identity.may_use(key.workspace)
+        )
+        # A row that states "nothing was counted" is obsolete once its session has counts.
+        is_obsolete = key.unknown in NOTHING_COUNTED and (key.workspace, key.session) in counted_sessions
+        if is_visible and not is_obsolete:
             group: dict[str, str] = {name: getattr(key, name) for name in request.by}
             row = groups[tuple(group.values())]
             row.group = group
-            _add(row, counts, key.unknown)
-            _add(total, counts, key.unknown)
+            _add_to_row(row, counts, key.unknown)
+            _add_to_row(total, counts, key.unknown)
     return model.UsageList(str(today), total, [groups[group] for group in sorted(groups)], limits)
 
 
-def _add(row: model.UsageRow, counts: list[int], unknown: str) -> None:
-    names = ("requests", "input", "cache_read", "cache_write", "output", "microdollars", "unpriced")
-    for name, count in zip(names, counts, strict=True):
-        setattr(row, name, getattr(row, name) + count)
-    row.total += sum(counts[1:5])
-    if unknown and unknown not in row.unknown:
-        row.unknown = sorted([*row.unknown, unknown])[:10]
+def _add_to_row(row: model.UsageRow, counts: UsageCounts, unknown_reason: str) -> None:
+    """Add stored counts to a result row, and collect up to ten distinct reasons for unknown usage."""
+    row.requests += counts.requests
+    row.input += counts.input
+    row.cache_read += counts.cache_read
+    row.cache_write += counts.cache_write
+    row.output += counts.output
+    row.total += counts.tokens
+    row.microdollars += counts.microdollars
+    row.unpriced += counts.unpriced
+    if unknown_reason and unknown_reason not in row.unknown:
+        row.unknown = sorted([*row.unknown, unknown_reason])[:10]
 
 
 COMMANDS = (report, list_usage)

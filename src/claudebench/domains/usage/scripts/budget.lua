@@ -1,12 +1,17 @@
--- budget: sets a field of the budgets or, with a `name`, of the budget of one day or task.
+-- budget: reads or sets a field of the configured budgets or, with a `name`, of one day's or task's budget state.
 --
 -- flags  allow-oom
 -- KEYS  budgets budget
 -- ARGV  name field value
--- Returns the former value, or ''. The value '' only reads, and 'none' removes the field.
-local KEPT_S, key = 7776000, name == '' and k_budgets or k_budget(name)
-local former = redis.call('HGET', key, field) or ''
-if value == '' or value == former then return former end
-if value == 'none' then redis.call('HDEL', key, field) else redis.call('HSET', key, field, value) end
+-- Returns the previous value, or ''. The value '' only reads, and 'none' removes the field.
+local KEPT_S = 90 * 86400
+local key = name == '' and k_budgets or k_budget(name)
+local previous = redis.call('HGET', key, field) or ''
+if value == '' or value == previous then return previous end
+if value == 'none' then
+  redis.call('HDEL', key, field)
+else
+  redis.call('HSET', key, field, value)
+end
 if name ~= '' then redis.call('EXPIRE', key, KEPT_S) end
-return former
+return previous

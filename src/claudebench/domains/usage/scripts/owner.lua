@@ -1,5 +1,5 @@
--- owner: finds the session, the subagent and the task for which a request to a model counts.
--- `subagent` is the id that the agent gives it, or ''. `n` is the task that a hook has named, or 0.
+-- owner: finds the session, the subagent and the task to which a model request is charged.
+-- `subagent` is the agent program's own id for a subagent, or ''. `n` is the task number that a hook has named, or 0.
 --
 -- flags  allow-oom
 -- uses  agent_sessions runs
@@ -11,8 +11,10 @@ if subagent ~= '' then instance = redis.call('HGET', k_subagents(session), subag
 local task = current_task(instance)
 if task == 0 then task = current_task(session) end
 if task == 0 then
-  local t = load_task(started_for(session) or n)
-  -- A hook can name any task, and must not use up the budget of another person's.
-  task = t and (t.owner == '' or member_of(t.owner) == member_of(session)) and tonumber(t.n) or 0
+  local named_task = load_task(started_for(session) or n)
+  -- A hook can name any task, and must not use up the budget of another member's task.
+  if named_task and (named_task.owner == '' or member_of(named_task.owner) == member_of(session)) then
+    task = tonumber(named_task.n) or 0
+  end
 end
 return {session, subagent ~= '' and instance or '', task}
