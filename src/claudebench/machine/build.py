@@ -1,4 +1,4 @@
-"""Identifies the installed code. The version does not: development wheels and edited checkouts share one."""
+"""Identifies the installed code. The version is not enough, because development wheels and checkouts share one."""
 
 from __future__ import annotations
 
@@ -19,15 +19,17 @@ RESTART = "claudebench restart"
 def installed_build() -> str:
     """Return the build on the disk now, such as `1.0.0+9f3c01aa`, or '' if its files were removed.
 
-    A wheel has the same build wherever it is installed. In a checkout, it changes with the time of any file.
+    A wheel has the same build wherever it is installed. A checkout's build changes whenever a file is modified.
     """
     try:
         if PACKAGE.parent.name == "site-packages":
             metadata = max(PACKAGE.parent.glob("claudebench-*.dist-info"))
-            version, lines = metadata.stem.partition("-")[2], (metadata / "RECORD").read_bytes().splitlines()
+            version = metadata.stem.removeprefix("claudebench-")
+            lines = (metadata / "RECORD").read_bytes().splitlines()  # each has a file's path and hash
             files = [line for line in lines if line.startswith(b"claudebench/") and b"__pycache__" not in line]
         else:
-            version, files = "checkout", list(_describe_files(os.fsencode(PACKAGE)))
+            version = "checkout"
+            files = list(_describe_files(os.fsencode(PACKAGE)))
     except (OSError, ValueError):
         return ""
     return f"{version}+{zlib.crc32(b''.join(sorted(files))):08x}"
@@ -51,6 +53,7 @@ def read_last_build(data_dir: Path) -> str:
 
 
 def _describe_files(folder: bytes) -> Iterator[bytes]:
+    """Yield the path and modification time of each file below a folder, except caches and hidden files."""
     for entry in list(os.scandir(folder)):
         if entry.name == b"__pycache__" or entry.name.startswith(b"."):
             continue

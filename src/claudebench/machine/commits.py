@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Self
 
 from dulwich.errors import NotTreeError
 from dulwich.ignore import IgnoreFilterManager
+from dulwich.index import IndexEntry
 from dulwich.object_store import tree_lookup_path
 from dulwich.objects import Commit
 from dulwich.repo import Repo
@@ -27,7 +28,7 @@ COMMITS_MAX = 100
 
 
 class CommittedFiles:
-    """The commits of a checkout. Methods block, and raise any exception if the repository is damaged.
+    """A read-only view of a checkout's commits and index. Methods block, and can raise any error if it is damaged.
 
     Paths are relative to `root`, the top directory. Use it in a `with` statement.
     """
@@ -44,7 +45,7 @@ class CommittedFiles:
         self.repository.close()
 
     def find_blob(self, path: str, commit: bytes = b"HEAD") -> str:
-        """Return the id that a path has in a commit, or ''."""
+        """Return a path's object id in a commit, or '' if the commit does not contain the path."""
         return self._find_blob(self._head if commit == b"HEAD" else self._read_commit(commit), path)
 
     def read(self, path: str, commit: bytes = b"HEAD") -> bytes:
@@ -53,44 +54,65 @@ class CommittedFiles:
         return self.repository[blob.encode()].as_raw_string() if blob else b""
 
     def differs(self, path: str) -> bool:
-        """Return whether a file is not as in the last commit. One of more than 20 MB always differs."""
+        """Return whether a file differs from the last commit. A file over 20 MB always counts as different."""
         file = self._root / path
         blob = self._find_blob(self._head, path)
         if file.is_symlink():
             content = os.fsencode(file.readlink())
-        elif not blob or not file.is_file() or file.stat().st_size > FILE_BYTES_MAX:
-            return bool(blob) or file.is_file()
+        elif not file.is_file():
+            return bool(blob)  # it was deleted if the commit has it
+        elif not blob or file.stat().st_size > FILE_BYTES_MAX:
+            return True
         else:
             content = file.read_bytes()
-        name = "sha256" if len(blob) == 64 else "sha1"  # noqa: PLR2004 - hexadecimal digits
-        texts = (content, content.replace(b"\r\n", b"\n"))  # git may convert the ends of lines
-        return all(hashlib.new(name, b"blob %d\0%s" % (len(each), each)).hexdigest() != blob for each in texts)
+        algorithm = "sha256" if len(blob) == 64 else "sha1"  # noqa: PLR2004 - hexadecimal digits
+        for variant in (content, content.replace(b"\r\n", b"\n")):  # git may convert line endings
+            if hashlib.new(algorithm, b"blob %d\0%s" % (len(variant), variant)).hexdigest() == blob:
+                return False
+        return True
 
     def is_tracked(self, path: str) -> bool:
         """Return whether a file is in the last commit, or staged."""
         return bool(self._find_blob(self._head, path)) or os.fsencode(path) in self._index
 
     def has_work(self, path: str) -> bool:
-        """Return whether a file exists, and it or its staged version is not as in the last commit."""
+        """Return whether a file exists and has uncommitted changes, staged or not."""
         file = self._root / path
-        entry = os.fsencode(path) in self._index and self._index[os.fsencode(path)]
-        if getattr(entry, "sha", None) != self.find_blob(path).encode():  # a conflict has none
+        if os.fsencode(path) not in self._index:  # untracked
             return os.path.lexists(file)
-        # As in git, a file that has the time of its entry is not read.
-        return file.is_file() and divmod(file.lstat().st_ctime_ns, 10**9) != entry.ctime and self.differs(path)  # type: ignore[union-attr]
+        entry = self._index[os.fsencode(path)]
+        if not isinstance(entry, IndexEntry) or entry.sha != self.find_blob(path).encode():  # in conflict, or staged
+            return os.path.lexists(file)
+        if not file.is_file():
+            return False
+        # Like git, assume that a file is unchanged if it still has the ctime that the index recorded.
+        ctime = divmod(file.lstat().st_ctime_ns, 10**9)
+        return ctime != entry.ctime and self.differs(path)
 
     def list_files(self, start: str, kind: str, skipped: Container[bytes]) -> Iterator[str]:
-        """Yield the files of a kind at or below a path. An untracked repository counts as one file."""
-        rules = IgnoreFilterManager.from_repo(self.repository)
-        pending = [start] * (kind != "tracked")
+        """Yield the files at or below the path `start`. A nested untracked repository counts as one file.
+
+        Args:
+            start: a file or directory; '' for the whole checkout.
+            kind: `tracked`, `untracked`, `all` (both), or `ignored` (untracked, including what `.gitignore` matches).
+            skipped: names of untracked files and directories to leave out.
+        """
+        ignore_rules = IgnoreFilterManager.from_repo(self.repository)
+        # Untracked files are found by walking the disk, and tracked files in the index.
+        pending = [] if kind == "tracked" else [start]
         while pending:
-            file = self._root / (path := pending.pop())
-            slash = "/" * (file.is_dir() and not file.is_symlink())
+            path = pending.pop()
+            file = self._root / path
+            is_directory = file.is_dir() and not file.is_symlink()
+            is_root = not path
             is_left_out = file.name == ".git" or os.fsencode(file.name) in skipped or os.fsencode(path) in self._index
-            if path and (is_left_out or (kind != "ignored" and rules.is_ignored(path + slash))):
+            if not is_root and is_left_out:
                 continue
-            if slash and not (path and (file / ".git").exists()):
-                pending += (f"{path}/{each.name}".lstrip("/") for each in file.iterdir())
+            if not is_root and kind != "ignored" and ignore_rules.is_ignored(f"{path}/" if is_directory else path):
+                continue
+            is_nested_repository = is_directory and not is_root and (file / ".git").exists()
+            if is_directory and not is_nested_repository:
+                pending.extend(f"{path}/{entry.name}".lstrip("/") for entry in file.iterdir())
             else:
                 yield path
         if kind in ("tracked", "all"):
@@ -98,10 +120,12 @@ class CommittedFiles:
 
     def was_committed_since(self, path: str, since_s: float) -> bool:
         """Return whether one of the last 100 commits has changed a file since a Unix time."""
+        # Walk back to the last commit before that time, and compare the file there with HEAD.
         commit = self._head
         for _ in range(COMMITS_MAX):
-            if commit and commit.commit_time > since_s:
-                commit = self._read_commit(commit.parents[0]) if commit.parents else None
+            if not commit or commit.commit_time <= since_s:
+                break
+            commit = self._read_commit(commit.parents[0]) if commit.parents else None
         return self._find_blob(commit, path) != self._find_blob(self._head, path)
 
     @cached_property
@@ -120,7 +144,10 @@ class CommittedFiles:
         return commit if isinstance(commit, Commit) else None
 
     def _find_blob(self, commit: Commit | None, path: str) -> str:
+        if not commit:
+            return ""
         try:
-            return tree_lookup_path(self._read_tree, commit.tree, os.fsencode(path))[1].decode() if commit else ""
+            _mode, blob = tree_lookup_path(self._read_tree, commit.tree, os.fsencode(path))
         except (KeyError, NotTreeError):
             return ""
+        return blob.decode()

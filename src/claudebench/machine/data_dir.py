@@ -5,7 +5,10 @@ import sys
 
 
 def default_data_dir() -> str:
-    """Return the directory that the environment names, else that of the system."""
-    shared = "~/Library/Application Support" if sys.platform == "darwin" else "~/.local/share"
-    folder = os.environ.get("CLAUDEBENCH_DATA_DIR") or f"{os.environ.get('XDG_DATA_HOME') or shared}/claudebench"
+    """Return `CLAUDEBENCH_DATA_DIR`, or else the `claudebench` folder in the user's standard data directory."""
+    folder = os.environ.get("CLAUDEBENCH_DATA_DIR")
+    if not folder:
+        platform_default = "~/Library/Application Support" if sys.platform == "darwin" else "~/.local/share"
+        data_home = os.environ.get("XDG_DATA_HOME") or platform_default
+        folder = f"{data_home}/claudebench"
     return os.path.expanduser(folder)  # noqa: PTH111 - pathlib is slow to import

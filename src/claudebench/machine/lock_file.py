@@ -1,4 +1,4 @@
-"""Reads the lock file of a data directory, which contains the pid and the URL of the server as JSON."""
+"""Reads a data directory's lock file, which contains the server's pid and URL as JSON."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ LOCK_FILE_BYTES_MAX = 4096
 def read_lock_file(fd: int) -> dict[str, Any]:
     """Return the content of an open lock file, or an empty dictionary if it is invalid."""
     try:
-        data = json.loads(os.pread(fd, LOCK_FILE_BYTES_MAX, 0).partition(b"\n")[0])
+        first_line, _, _ = os.pread(fd, LOCK_FILE_BYTES_MAX, 0).partition(b"\n")
+        data = json.loads(first_line)
     except ValueError:
         return {}
     return data if isinstance(data, dict) else {}
@@ -27,10 +28,13 @@ def read_server_url(data_dir: Path) -> str | None:
 
 
 def read_remembered_port(data_dir: Path) -> int:
-    """Return the port that `up --detach` has stored for each start, as an option or a variable, or 0."""
+    """Return the port that `up --detach` saved for later starts, from an option or an environment variable, or 0."""
     try:
-        kept = json.loads((data_dir / "start.json").read_bytes())
-        return int(kept["options"].get("port") or {**kept["variables"], **os.environ}["CLAUDEBENCH_PORT"])
+        saved_start = json.loads((data_dir / "start.json").read_bytes())
+        if port := saved_start["options"].get("port"):
+            return int(port)
+        variables = {**saved_start["variables"], **os.environ}
+        return int(variables["CLAUDEBENCH_PORT"])
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return 0
 
@@ -48,6 +52,7 @@ def describe_old_server(data_dir: Path) -> str:
 
 
 def _read_running(data_dir: Path) -> dict[str, Any]:
+    """Return the lock file's content if its server is still running, or else an empty dictionary."""
     try:
         with (data_dir / "lock").open("rb") as file:
             data = read_lock_file(file.fileno())
@@ -57,10 +62,12 @@ def _read_running(data_dir: Path) -> dict[str, Any]:
 
 
 def _is_running(pid: int | None) -> bool:
+    if not pid:
+        return False
     try:
-        os.kill(pid or 0, 0)
+        os.kill(pid, 0)  # signal 0 only checks that the process exists
     except ProcessLookupError:
         return False
-    except PermissionError:  # of another user
+    except PermissionError:  # it belongs to another user
         return True
-    return bool(pid)
+    return True

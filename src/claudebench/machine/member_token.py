@@ -1,7 +1,7 @@
-"""The tokens of members. Servers and clients both read them.
+"""The format of member tokens, which both servers and clients read.
 
-The token of a person is `cbm_NAME_SECRET`. That of the person's agents is `cba_NAME_SECRET`, with a secret that follows
-from the first one, but does not reveal it. Either can end in `.MACHINE`, which names the machine in events.
+A member's own token is `cbm_NAME_SECRET`. Their agents use `cba_NAME_SECRET`, whose secret is derived from the first
+but does not reveal it. Either token can end in `.MACHINE`, which names the machine in events.
 """
 
 from __future__ import annotations
@@ -13,11 +13,13 @@ from hashlib import sha256
 from typing import NamedTuple
 
 NAME_PATTERN = r"[a-z][a-z0-9-]{0,23}"
-_TOKEN = re.compile(rf"cb([ma])_({NAME_PATTERN})_([0-9a-f]{{48}})(?:\.([a-z0-9-]{{1,40}}))?\Z")
+_TOKEN = re.compile(
+    rf"cb(?P<kind>[ma])_(?P<member>{NAME_PATTERN})_(?P<secret>[0-9a-f]{{48}})(?:\.(?P<machine>[a-z0-9-]{{1,40}}))?\Z"
+)
 
 
 class MemberToken(NamedTuple):
-    """`str` returns the text of the token."""
+    """A parsed token of a member or of their agents. `str()` returns its text."""
 
     member: str
     secret: str
@@ -30,7 +32,7 @@ class MemberToken(NamedTuple):
 
     @property
     def hash(self) -> str:
-        """What the store keeps. The secret has 192 random bits, so a fast hash is enough."""
+        """The secret's hash, which the store keeps. The secret has 192 random bits, so a fast hash is enough."""
         return sha256(self.secret.encode()).hexdigest()
 
     def for_agents(self) -> MemberToken:
@@ -40,21 +42,23 @@ class MemberToken(NamedTuple):
 
 
 def create_token(member: str) -> MemberToken:
-    """Return a new token for a person."""
+    """Return a new personal token for a member."""
     return MemberToken(member, secrets.token_hex(24))
 
 
 def parse_token(text: str) -> MemberToken | None:
-    """Return None if the text is not the token of a member."""
-    found = _TOKEN.match(text)
-    return MemberToken(found[2], found[3], found[1] == "a", found[4] or "") if found else None
+    """Parse a member token, or return None if the text is not one."""
+    match = _TOKEN.match(text)
+    if not match:
+        return None
+    return MemberToken(match["member"], match["secret"], is_agent=match["kind"] == "a", machine=match["machine"] or "")
 
 
 def name_machine(hostname: str) -> str:
-    """Return the name of a machine as a token can contain it."""
+    """Convert a host name to a machine name that is valid in a token."""
     return re.sub(r"[^a-z0-9]+", "-", hostname.partition(".")[0].lower())[:40] or "unnamed"
 
 
 def prove_token(token: str, client_port: int, server_port: int) -> bytes:
-    """Return how a server shows that it has a token. It is of no use on another connection."""
+    """Return a proof that a server knows a token. It covers both ports, so it is useless on another connection."""
     return hmac.digest(token.encode(), f"proof {client_port} {server_port}".encode(), "sha256").hex().encode()

@@ -1,4 +1,4 @@
-"""The shared server that this user has joined with `claudebench join`. It replaces their own one as the default."""
+"""The shared server that this user has joined with `claudebench join`. It replaces the local server as the default."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from claudebench.machine.data_dir import default_data_dir
 
-FOLDER = "claudebench-membership"  # the guard of the server knows no path of this machine, only this name
+FOLDER = "claudebench-membership"  # a distinctive name, because a remote server's guard knows no local paths
 URL_FILE = "url"
 PERSON_FILE = "token"
 AGENTS_FILE = "agent-token"
@@ -15,30 +15,31 @@ CA_FILE = "ca.pem"
 
 
 class Membership(NamedTuple):
-    """`token_file` has the token of the person. `ca_file` is None if the system knows the certificate's authority."""
+    """The URL of a joined server, and the files needed to connect to it."""
 
     url: str
-    token_file: Path
+    token_file: Path  # the user's own token
     agent_token_file: Path
-    ca_file: Path | None
+    ca_file: Path | None  # None if the system already trusts the certificate authority
 
 
 def membership_folder() -> Path:
-    """Return the private folder with the URL and the tokens, which may not exist."""
-    return Path("/dev/null", default_data_dir(), FOLDER)  # a relative path could lead into a repository
+    """Return the private folder that holds the URL and the tokens. The folder may not exist."""
+    # A relative data directory could lead into a hostile repository. Below /dev/null, it cannot exist.
+    return Path("/dev/null", default_data_dir(), FOLDER)
 
 
 def find_membership(url: str = "") -> Membership | None:
-    """Return None if this user has joined no server, or another one than that of `url`."""
+    """Return the user's membership, or None if there is none or `url` names a different server."""
     folder = membership_folder()
     try:
-        joined = (folder / URL_FILE).read_text(encoding="utf-8").strip()
+        joined_url = (folder / URL_FILE).read_text(encoding="utf-8").strip()
     except OSError:
         return None
-    if url and url.rstrip("/") != joined:
+    if url and url.rstrip("/") != joined_url:
         return None
-    # A variable can name a folder of a repository, which has its own URL, and links to the real tokens.
+    # An environment variable could point to a hostile folder with its own URL and links to the real tokens.
     if (folder / PERSON_FILE).is_symlink() or (folder / AGENTS_FILE).is_symlink():
         return None
     ca_file = folder / CA_FILE
-    return Membership(joined, folder / PERSON_FILE, folder / AGENTS_FILE, ca_file if ca_file.exists() else None)
+    return Membership(joined_url, folder / PERSON_FILE, folder / AGENTS_FILE, ca_file if ca_file.exists() else None)

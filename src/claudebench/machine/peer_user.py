@@ -27,6 +27,7 @@ PORTS = struct.Struct("!HH")
 REPLY = struct.Struct("=BBBB48xIIIII")  # struct inet_diag_msg: family, state, ..., expires, queues, user, inode
 REPLY_BYTES_MAX = 4_096
 UNKNOWN_USER = -1
+# TCP states, as Linux numbers them.
 ESTABLISHED = 1
 SYN_SENT = 2
 CLOSED = b"\x07"
@@ -39,14 +40,17 @@ _thread = threading.local()
 
 
 class Endpoint(NamedTuple):
-    """`address` is IPv4 for an IPv4 connection of a socket that accepts both."""
+    """One end of a TCP connection. An IPv4-mapped IPv6 address is stored as IPv4."""
 
     address: IPv4Address | IPv6Address
     port: int
 
 
 class SocketOwner(NamedTuple):
-    """`inode` is 0 after the process has closed the socket. Older kernels then report root as the user."""
+    """The kernel's record of a socket: its TCP state, user id and inode.
+
+    `inode` is 0 after the process has closed the socket. Older kernels then report root as the user.
+    """
 
     state: int
     user: int
@@ -67,7 +71,7 @@ class ConnectedSocket(Protocol):
 
 
 class NetlinkSocket(socket.socket):
-    """Is closed without a warning when its thread ends."""
+    """A socket that closes without a ResourceWarning when its thread ends."""
 
     def __del__(self) -> None:
         """Close the socket."""
@@ -120,8 +124,10 @@ def find_peer_process(connection: ConnectedSocket) -> int | None:
     if hasattr(socket, "AF_NETLINK"):
         owner = _query_kernel(peer, local)
         pid = _find_holder(owner.inode) if owner else None
-        if not pid and (owner := _query_kernel(peer, local)) and not owner.inode:  # closed, with data still to send
-            raise ConnectionAbortedError
+        if not pid:
+            owner = _query_kernel(peer, local)  # the socket may have been closed during the search
+            if owner and not owner.inode:  # closed, with data still to send
+                raise ConnectionAbortedError
     else:
         pid = _find_process(peer, local)
     option, established = TCP_STATE
@@ -131,6 +137,7 @@ def find_peer_process(connection: ConnectedSocket) -> int | None:
 
 
 def _is_own_address(peer: Endpoint) -> bool:
+    """Return whether an address belongs to this machine, by trying to bind a socket to it."""
     with socket.socket(_family(peer), socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((str(peer.address), 0))
@@ -140,13 +147,13 @@ def _is_own_address(peer: Endpoint) -> bool:
 
 
 def _find_holder(inode: int) -> int | None:
-    """Search the processes for a socket, the newest first, because most clients have just been started."""
+    """Return the pid that holds a socket, or None. It tries high pids first, as most clients have just started."""
     wanted = f"socket:[{inode}]"
     for pid in sorted((int(name) for name in os.listdir("/proc") if name.isdigit()), reverse=True):  # noqa: PTH208
         with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as descriptors:
-            for each in descriptors:
+            for descriptor in descriptors:
                 with suppress(OSError):
-                    if os.readlink(each.path) == wanted:  # noqa: PTH115 - three times as fast
+                    if os.readlink(descriptor.path) == wanted:  # noqa: PTH115 - three times as fast
                         return pid
     return None
 
@@ -163,8 +170,10 @@ def _find_owner(connection: ConnectedSocket) -> SocketOwner | None:
 
 
 def _endpoint(name: tuple[str, int]) -> Endpoint:
-    address = ip_address(name[0].partition("%")[0])
-    return Endpoint(getattr(address, "ipv4_mapped", None) or address, name[1])
+    """Convert a socket address to an Endpoint, without an IPv6 zone (`%eth0`) or an IPv4-mapped prefix."""
+    host, port = name[:2]  # an IPv6 socket address has two more fields
+    address = ip_address(host.partition("%")[0])
+    return Endpoint(getattr(address, "ipv4_mapped", None) or address, port)
 
 
 def _family(endpoint: Endpoint) -> socket.AddressFamily:
@@ -177,14 +186,14 @@ def _is_closed(connection: ConnectedSocket) -> bool:
 
 
 def _query_kernel(peer: Endpoint, local: Endpoint) -> SocketOwner | None:
-    """Return the owner of the socket whose own address is `peer`."""
+    """Return the owner of the socket that is connected from `peer` to `local`, using sock_diag or else /proc."""
     body = b"".join(
         (
-            REQUEST.pack(_family(peer), socket.IPPROTO_TCP, 0, 0xFFFFFFFF),
+            REQUEST.pack(_family(peer), socket.IPPROTO_TCP, 0, 0xFFFFFFFF),  # no extensions, any state
             PORTS.pack(peer.port, local.port),
             peer.address.packed.ljust(16, b"\0"),
             local.address.packed.ljust(16, b"\0"),
-            bytes(4),
+            bytes(4),  # any interface
             ANY_COOKIE,
         )
     )
@@ -194,26 +203,27 @@ def _query_kernel(peer: Endpoint, local: Endpoint) -> SocketOwner | None:
         reply = kernel.recv(REPLY_BYTES_MAX)
     except OSError:
         return _search_proc(peer, local)
-    if HEADER.unpack_from(reply)[1] == SOCK_DIAG_BY_FAMILY:
-        _thread.works = True
+    _, message_type, _, _, _ = HEADER.unpack_from(reply)
+    if message_type == SOCK_DIAG_BY_FAMILY:
+        _thread.has_sock_diag = True
         _, state, _, _, _, _, _, user, inode = REPLY.unpack_from(reply, HEADER.size)
         return SocketOwner(state, user, inode)
     # The kernel returns the same error if there is no such socket and if it lacks the module for TCP.
-    return None if getattr(_thread, "works", False) else _search_proc(peer, local)
+    return None if getattr(_thread, "has_sock_diag", False) else _search_proc(peer, local)
 
 
 def _open_netlink() -> socket.socket:
-    """Return the socket of this thread. The kernel replies before `send` returns, so reading never has to wait."""
+    """Return this thread's netlink socket. The kernel replies before `send` returns, so reading never has to wait."""
     if not hasattr(_thread, "netlink"):
         netlink = NetlinkSocket(getattr(socket, "AF_NETLINK"), socket.SOCK_RAW, NETLINK_SOCK_DIAG)  # noqa: B009 - macOS
         netlink.setblocking(False)
         _thread.netlink = netlink
-    found: socket.socket = _thread.netlink
-    return found
+    thread_socket: socket.socket = _thread.netlink
+    return thread_socket
 
 
 def _search_proc(peer: Endpoint, local: Endpoint) -> SocketOwner | None:
-    """Find the socket in the lists of the kernel, where an IPv4 connection can be in either list."""
+    """Find a socket's owner in /proc/net. An IPv4 connection can also be in the IPv6 list, with a mapped address."""
     wanted = {
         f"{_proc_address(peer, prefix)} {_proc_address(local, prefix)}"
         for prefix in (b"", bytes(10) + b"\xff\xff")
@@ -222,20 +232,21 @@ def _search_proc(peer: Endpoint, local: Endpoint) -> SocketOwner | None:
     for path in PROC_FILES:
         with path.open() as lines:
             for line in lines:
-                _, own, other, state, _, _, _, user, _, inode, *_ = line.split(maxsplit=10)
-                if f"{own} {other}" in wanted:
+                _, source, destination, state, _, _, _, user, _, inode, *_ = line.split(maxsplit=10)
+                if f"{source} {destination}" in wanted:
                     return SocketOwner(int(state, 16), int(user), int(inode))
     return None
 
 
 def _proc_address(endpoint: Endpoint, prefix: bytes) -> str:
+    """Format an endpoint as /proc/net/tcp does: 32-bit hexadecimal words in host byte order, then the port."""
     packed = prefix + endpoint.address.packed
     words = struct.unpack(f"={len(packed) // 4}I", packed)
     return f"{''.join(f'{word:08X}' for word in words)}:{endpoint.port:04X}"
 
 
 def _find_process(peer: Endpoint, local: Endpoint) -> int | None:
-    """Search the processes of this user, the newest first, because most clients have just been started."""
+    """Return the pid that is connected from `peer` to `local` if it is this user's, on systems without netlink."""
     import psutil  # noqa: PLC0415 - Linux does not need it, and importing it takes 15 ms
 
     for pid in sorted(psutil.pids(), reverse=True):
@@ -243,8 +254,9 @@ def _find_process(peer: Endpoint, local: Endpoint) -> int | None:
             connections = psutil.Process(pid).net_connections("tcp")
         except psutil.Error:
             continue
-        if any(each.raddr and (_endpoint(each.laddr), _endpoint(each.raddr)) == (peer, local) for each in connections):
-            return pid if psutil.Process(pid).uids().effective == os.geteuid() else None
+        for connection in connections:
+            if connection.raddr and _endpoint(connection.laddr) == peer and _endpoint(connection.raddr) == local:
+                return pid if psutil.Process(pid).uids().effective == os.geteuid() else None
     return None
 
 

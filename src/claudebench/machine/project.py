@@ -1,8 +1,8 @@
-"""How the changes to a repository are checked, and where they go.
+"""A repository's merge queue settings: the target branch, and the setup and check commands.
 
-The choices of the user are in `projects.toml`, beside the user's settings, where the guard protects them from agents.
-Proposals come from the files of a checkout, which can be hostile: they choose between fixed commands, and no text of
-theirs becomes part of one.
+The user's choices are in `projects.toml`, beside the user's settings, where the guard protects them from agents.
+Proposed commands are based on a checkout's files, which can be hostile. These files therefore only select among fixed
+commands, and none of their text becomes part of a command.
 """
 
 from __future__ import annotations
@@ -32,18 +32,20 @@ REQUIREMENTS = ("requirements.txt", *(
     for form in ("requirements-{}.txt", "requirements_{}.txt", "requirements/{}.txt", "{}-requirements.txt")
 ))  # fmt: skip
 NODE_LOCKS = {"pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn", "bun.lock": "bun", "bun.lockb": "bun"}
+PYTEST = "pytest -q"
+# Matches package.json scripts that are useless as a check: placeholders, and watchers that never exit.
 NO_NODE_CHECK = re.compile(r"no test specified|^(echo [^&;|]*|exit 0|true)$|--watch(All)?(?![\w=-])|^ng test$|nodemon")
 
 
 class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The choices of the user for one repository.
+    """The user's settings for one repository.
 
     Args:
         target: the branch for which the work is meant, such as `main`.
         setup: the shell command that prepares a new worktree, or ''.
         check: the shell command that a change must pass, or ''.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
-        timeout_s: the time limit of the set-up, and that of the check.
+        timeout_s: the time limit for the setup command, and separately for the check.
     """
 
     target: str
@@ -62,7 +64,7 @@ class ProposedCommands(NamedTuple):
 
 
 def projects_file() -> Path:
-    """Return the path of the file, which has a table for each main checkout."""
+    """Return the path of `projects.toml`, which has a table for each main checkout."""
     return names_file().with_name("projects.toml")
 
 
@@ -90,92 +92,138 @@ def remember(main_checkout: Path, project: Project) -> None:
             load(main_checkout)  # refuses a damaged file
             document = tomlkit.parse(path.read_text(encoding="utf-8") if path.exists() else "")
             document.setdefault(stored_path(str(main_checkout)), {}).update(msgspec.structs.asdict(project))
-            written = path.with_suffix(".new")
-            written.write_text(document.as_string(), encoding="utf-8")
-            written.replace(path)
+            temporary = path.with_suffix(".new")
+            temporary.write_text(document.as_string(), encoding="utf-8")
+            temporary.replace(path)
     except OSError as error:
         raise SettingsError(f"{path} cannot be written: {error.strerror}. Check its permissions") from None
 
 
 def propose(top: Path) -> ProposedCommands:
-    """Return the commands that test the code of a new worktree, judged by the files in the top directory."""
-    found = _propose_python(top) or _propose_node(top) or _propose_other(top)
-    if found.check and _read(top / ".gitmodules"):  # a new worktree has empty folders for them
-        return found._replace(setup=f"git submodule update --init --recursive && {found.setup}".removesuffix(" && "))
-    return found
+    """Propose setup and check commands, based on the files in a checkout's top directory."""
+    proposal = _propose_python(top) or _propose_node(top) or _propose_other(top)
+    if proposal.check and _read(top / ".gitmodules"):  # submodules are empty in a new worktree
+        setup = "git submodule update --init --recursive"
+        if proposal.setup:
+            setup += f" && {proposal.setup}"
+        return proposal._replace(setup=setup)
+    return proposal
 
 
 def _propose_other(top: Path) -> ProposedCommands:
+    """Propose a check for a Rust, Go or Make project. The proposal is empty for anything else."""
     if cargo := _read(top / "Cargo.toml"):
         return ProposedCommands("", "cargo test --workspace" if "[workspace]" in cargo else "cargo test", "Cargo.toml")
     if _read(top / "go.mod"):
         return ProposedCommands("", "go test ./...", "go.mod")
     targets = re.findall(r"(?m)^(test|check) *:(?!:?=)", _read(top / "Makefile"))
-    return ProposedCommands("", f"make {max(targets)}", "Makefile") if targets else ProposedCommands()
+    for target in ("test", "check"):
+        if target in targets:
+            return ProposedCommands("", f"make {target}", "Makefile")
+    return ProposedCommands()
 
 
 def _propose_python(top: Path) -> ProposedCommands | None:
+    """Propose commands that use uv, Poetry or a plain virtual environment. Return None without Python tests."""
     names = ("pyproject.toml", "setup.py", "setup.cfg", *REQUIREMENTS, "tox.ini", "pytest.ini")
     files = {name: text for name in names if (text := _read(top / name))}
-    tests = [*top.glob("test*.py"), *top.glob("test*/test*.py"), *top.glob("test*/*/test*.py")]
-    if (top / "conftest.py").exists() or any("pytest" in text for text in files.values()):
-        runner = "pytest -q"
-    elif not tests:
+    runner = _choose_python_runner(top, files)
+    if not runner:
         return None
-    elif "TestCase" in _read(tests[0]):
-        folder = tests[0].relative_to(top).parts[0]
-        is_plain_folder = folder in TEST_GROUPS and not (top / folder / "__init__.py").exists()
-        runner = f"unittest discover -s {folder}" if is_plain_folder else "unittest"
-    else:
-        runner = "pytest -q"
-    source = next(iter(files), "the tests")
-    pyproject = files.get("pyproject.toml", "")
-    extras = [name for name in TEST_GROUPS if _find(pyproject, "project", "optional-dependencies", name)][:1]
-    groups = [f" --group {name}" for name in TEST_GROUPS if _find(pyproject, "dependency-groups", name)][:1]
-    is_pytest = runner == "pytest -q"
+    is_pytest = runner == PYTEST
     command = runner if is_pytest else f"python -m {runner}"
-    if (lock := top / "uv.lock").exists() and which("uv"):
-        options = "".join([*groups, *(f" --extra {name}" for name in extras)]).replace(" --group dev", "")
-        if is_pytest and "pytest" not in pyproject.replace("tool.pytest", ""):
+    pyproject = files.get("pyproject.toml", "")
+    extra = _find_test_group(pyproject, "project", "optional-dependencies")
+    group = _find_test_group(pyproject, "dependency-groups")
+
+    # Without a uv.lock, `uv sync` would create one in the user's project.
+    if (top / "uv.lock").exists() and which("uv"):
+        setup = "uv sync"
+        if group and group != "dev":  # uv installs `dev` by default
+            setup += f" --group {group}"
+        if extra:
+            setup += f" --extra {extra}"
+        depends_on_pytest = "pytest" in pyproject.replace("tool.pytest", "")
+        if is_pytest and not depends_on_pytest:
             command = f"--with pytest {command}"
-        return ProposedCommands(f"uv sync{options}", f"uv run {command}", lock.name)
+        return ProposedCommands(setup, f"uv run {command}", "uv.lock")
     if (top / "poetry.lock").exists() and which("poetry"):
         setup = "POETRY_VIRTUALENVS_IN_PROJECT=1 poetry install --all-extras"
         return ProposedCommands(setup, f"poetry run {command}", "poetry.lock")
-    # `uv sync` would leave a uv.lock in a project that has none.
-    install = "uv venv -q --allow-existing && uv pip install -q -p .venv"
-    if not which("uv"):
-        upgrade = ".venv/bin/pip install -qU pip && " if groups else ""  # an old pip has no --group
-        install = f"python3 -m venv .venv && {upgrade}.venv/bin/pip install -q"
-    packages = [f" -r {name}" for name in REQUIREMENTS if name in files] + groups
-    if is_pytest:
-        packages.append(" pytest")
-    if "setup.py" in files or _find(pyproject, "build-system") or _find(pyproject, "project", "name"):
-        packages.insert(0, f" -e '.[{extras[0]}]'" if extras else " -e .")
-    setup = install + "".join(packages) if packages else "python3 -m venv .venv"
-    return ProposedCommands(setup, f".venv/bin/python -m {runner}", source)
+    setup = _build_venv_setup(files, extra, group, needs_pytest=is_pytest)
+    return ProposedCommands(setup, f".venv/bin/python -m {runner}", source=next(iter(files), "the tests"))
+
+
+def _choose_python_runner(top: Path, files: dict[str, str]) -> str:
+    """Return the arguments for `python -m` that run the tests, or ''. `files` has the project files' text by name."""
+    if (top / "conftest.py").exists() or any("pytest" in text for text in files.values()):
+        return PYTEST
+    tests = [*top.glob("test*.py"), *top.glob("test*/test*.py"), *top.glob("test*/*/test*.py")]
+    if not tests:
+        return ""
+    if "TestCase" not in _read(tests[0]):
+        return PYTEST
+    folder = tests[0].relative_to(top).parts[0]
+    # unittest does not search a folder that is not a package, unless it is named.
+    is_plain_folder = folder in TEST_GROUPS and not (top / folder / "__init__.py").exists()
+    return f"unittest discover -s {folder}" if is_plain_folder else "unittest"
+
+
+def _find_test_group(pyproject: str, *table: str) -> str:
+    """Return the first of `TEST_GROUPS` that a table of pyproject.toml defines, or ''."""
+    return next((name for name in TEST_GROUPS if _find_value(pyproject, *table, name)), "")
+
+
+def _build_venv_setup(files: dict[str, str], extra: str, group: str, *, needs_pytest: bool) -> str:
+    """Return a shell command that creates `.venv` and installs the project with its test dependencies."""
+    pyproject = files.get("pyproject.toml", "")
+    arguments = []
+    if "setup.py" in files or _find_value(pyproject, "build-system") or _find_value(pyproject, "project", "name"):
+        arguments.append(f"-e '.[{extra}]'" if extra else "-e .")
+    arguments += [f"-r {name}" for name in REQUIREMENTS if name in files]
+    if group:
+        arguments.append(f"--group {group}")
+    if needs_pytest:
+        arguments.append("pytest")
+    if not arguments:
+        return "python3 -m venv .venv"
+
+    packages = " ".join(arguments)
+    if which("uv"):
+        return f"uv venv -q --allow-existing && uv pip install -q -p .venv {packages}"
+    upgrade = ".venv/bin/pip install -qU pip && " if group else ""  # an old pip has no --group
+    return f"python3 -m venv .venv && {upgrade}.venv/bin/pip install -q {packages}"
 
 
 def _propose_node(top: Path) -> ProposedCommands | None:
-    text = _read(top / "package.json")
-    scripts = {name: str(_find(text, "scripts", name) or "") for name in ("test", "test:ci", "test:run", "test:unit")}
-    name = next((name for name, script in scripts.items() if script and not NO_NODE_CHECK.search(script)), "")
-    if not name:
+    """Propose commands for the first usable test script in package.json, or return None if there is none."""
+    package_json = _read(top / "package.json")
+    for name in ("test", "test:ci", "test:run", "test:unit"):
+        script = str(_find_value(package_json, "scripts", name) or "")
+        if script and not NO_NODE_CHECK.search(script):
+            break
+    else:
         return None
+
     tool = next((tool for lock, tool in NODE_LOCKS.items() if (top / lock).exists()), "npm")
-    npm_setup = "npm ci" if (top / "package-lock.json").exists() else "npm install --no-package-lock"
+    if tool != "npm":
+        setup = f"{tool} install --frozen-lockfile"
+    elif (top / "package-lock.json").exists():
+        setup = "npm ci"
+    else:
+        setup = "npm install --no-package-lock"
     check = f"{tool} test" if name == "test" and tool != "bun" else f"{tool} run {name}"  # `bun test` skips the script
-    if re.search(r"vitest(?! run)|react-scripts|craco", scripts[name]):
-        check = f"CI=true {check}"  # or they watch for ever
-    return ProposedCommands(npm_setup if tool == "npm" else f"{tool} install --frozen-lockfile", check, "package.json")
+    if re.search(r"vitest(?! run)|react-scripts|craco", script):
+        check = f"CI=true {check}"  # otherwise these runners watch for changes and never exit
+    return ProposedCommands(setup, check, "package.json")
 
 
 def _read(path: Path) -> str:
     return read_start(str(path), FILE_BYTES_MAX) if os.access(path, os.R_OK) else ""
 
 
-def _find(text: str, *keys: str) -> Any:
-    """Return a nested value of JSON or TOML, or None."""
+def _find_value(text: str, *keys: str) -> Any:
+    """Parse a JSON or TOML text and return the value under the nested keys, or None if that fails."""
     try:
         value = msgspec.json.decode(text) if text.lstrip().startswith("{") else tomli.loads(text)
         for key in keys:

@@ -20,7 +20,7 @@ from claudebench.machine.spelling import stored_path
 PROJECT_FILE = "claudebench.toml"
 SMALL_FILE_BYTES = 4096
 CONFIG_BYTES = 65_536  # `git clone` writes the origin at the start of the file
-PARENTS = 100
+PARENTS = 100  # directory levels searched for a repository
 ORIGIN_SECTION = re.compile(r'\[remote\s+"origin"\]', re.IGNORECASE)
 URL_LINE = re.compile(r'url\s*=\s*("[^"]*"|[^#;]*)', re.IGNORECASE)
 SSH_SETTING = re.compile(r"^[ \t]*(host|hostname|match)[ \t=]+([^#\n]*)", re.MULTILINE)
@@ -31,11 +31,11 @@ OTHER_ADDRESSES = (
     (r"([^./]+)\.visualstudio\.com/(?:defaultcollection/)?([^/]+/_git/[^/]+)", r"dev.azure.com/\1/\2"),
     (r"([^/]+)/scm/([^/]+/[^/]+)", r"\1/\2"),  # Bitbucket Server has /scm for HTTPS only
 )
-"""Addresses under which hosting services also offer a repository, and the one that stands for them."""
+"""Patterns for the alternative addresses that hosting services offer, each with its canonical form."""
 
 
 class Repository(NamedTuple):
-    """A repository.
+    """The identity and location of a repository.
 
     Args:
         identity: the host and path of its origin, or the path of its main directory.
@@ -53,7 +53,7 @@ class Repository(NamedTuple):
 
     @property
     def id(self) -> str:
-        """A hash, since the identity can be long."""
+        """A fixed-length hash of the identity."""
         return sha256(os.fsencode(self.identity)).hexdigest()[:32]
 
     @property
@@ -74,77 +74,97 @@ def find_repository(directory: Path | str) -> Repository | None:
 
 
 def _search_upwards(path: str) -> Repository | None:
+    """Return the nearest repository at or above a path. Outside git, a project file's folder counts as one."""
     project_file = ""
     for folder in islice((path, *map(str, Path(path).parents)), PARENTS):
-        if not project_file and os.path.isfile(candidate := os.path.join(folder, PROJECT_FILE)):
-            project_file = candidate
+        if not project_file:
+            candidate = os.path.join(folder, PROJECT_FILE)
+            if os.path.isfile(candidate):
+                project_file = candidate
         if git_directory := find_git_directory(folder):
-            main = _local_identity(git_directory)
+            main_directory = _local_identity(git_directory)
             address = _read_origin(git_directory)
-            return Repository(_usual_address(address) or main, main, folder, project_file, address)
+            identity = _canonical_address(address) or main_directory
+            return Repository(identity, main_directory, root=folder, project_file=project_file, address=address)
+    if not project_file:
+        return None
     folder = os.path.dirname(project_file)
-    return Repository(folder, folder, "", project_file) if project_file else None
+    return Repository(identity=folder, path=folder, root="", project_file=project_file)
 
 
 def find_git_directory(folder: str) -> str:
-    """Return the directory that all worktrees of a repository share, '' if the folder is not the top of one."""
+    """Return the git directory that a repository's worktrees share, or '' if `folder` is not the top of a worktree."""
     path = os.path.join(folder, ".git")
     if os.path.isfile(path):  # in worktrees and submodules
-        _, found, target = read_start(path).partition("gitdir:")
-        path = os.path.join(folder, target.strip()) if found else ""
+        _, has_target, target = read_start(path).partition("gitdir:")
+        path = os.path.join(folder, target.strip()) if has_target else ""
     if not os.path.isfile(os.path.join(path, "HEAD")):
         return ""
-    return os.path.realpath(os.path.join(path, read_start(os.path.join(path, "commondir")).strip()))
+    common_dir = read_start(os.path.join(path, "commondir")).strip()  # '' except in a linked worktree
+    return os.path.realpath(os.path.join(path, common_dir))
 
 
 def _read_origin(git_directory: str) -> str:
+    """Return the address of the `origin` remote from a repository's config file, or ''."""
     in_origin = False
-    for line in map(str.strip, read_start(os.path.join(git_directory, "config"), CONFIG_BYTES).split("\n")):
+    config = read_start(os.path.join(git_directory, "config"), CONFIG_BYTES)
+    for line in map(str.strip, config.split("\n")):
         if line.startswith("["):
             in_origin = ORIGIN_SECTION.match(line) is not None
-        elif in_origin and len(line) < SMALL_FILE_BYTES and (url := URL_LINE.match(line)):
-            return _identify_origin(url[1].strip('" \t'), git_directory)
+        elif in_origin and len(line) < SMALL_FILE_BYTES:
+            url_match = URL_LINE.match(line)
+            if url_match:
+                return _identify_origin(url_match[1].strip('" \t'), git_directory)
     return ""
 
 
 def _identify_origin(url: str, git_directory: str) -> str:
-    """Return host and path, which are the same for SSH and HTTPS, or the path of a repository on this machine."""
+    """Reduce a remote's URL to `host/path`, which is the same for SSH and HTTPS, or to a local repository's path."""
     scheme, is_url, rest = url.partition("://")
     if not is_url:
         host, is_remote, path = url.partition(":")  # git@example.com:acme/shop.git
-        scheme, rest = ("ssh", f"{host}/{path}") if is_remote and "/" not in host else ("file", url)
+        if is_remote and "/" not in host:
+            scheme = "ssh"
+            rest = f"{host}/{path}"
+        else:
+            scheme = "file"
+            rest = url
     if scheme.lower() == "file":
         return _local_identity(os.path.join(os.path.dirname(git_directory), rest))
     authority, _, path = rest.partition("/")
     # As for git, evil.example is the host of https://evil.example#@github.com and of https://evil.example/../github.com
-    host = re.sub(r":\d*\Z", "", re.split(r"[#?\\]", authority)[0].rpartition("@")[2])
+    authority = re.split(r"[#?\\]", authority)[0]
+    _user, _, host_and_port = authority.rpartition("@")
+    host = re.sub(r":\d*\Z", "", host_and_port)
     address = (host + os.path.normpath(f"/{path.lstrip('/')}")).lower()  # no large host distinguishes paths by case
     return address.removesuffix(".git").rstrip("/")
 
 
-def _usual_address(address: str) -> str:
-    """Return the same address for all URLs of a repository."""
+def _canonical_address(address: str) -> str:
+    """Resolve SSH aliases and hosting services' alternative addresses, so that a repository has only one address."""
     host, slash, path = address.partition("/")
     if host and not PUBLIC_HOST.fullmatch(host):
-        real = _read_ssh_host(host)
-        # The settings may also lead a real name to an IP address or a gateway, which HTTPS does not use.
-        if real and ("." not in host or real in host or PUBLIC_HOST.fullmatch(real)):
-            address = f"{real}{slash}{path}"
-    for pattern, usual in OTHER_ADDRESSES:
-        if found := re.fullmatch(pattern, address):
-            address = found.expand(usual)
+        ssh_host = _read_ssh_host(host)
+        # Follow only what looks like an alias, such as `work` or `github.com-work`. The SSH settings may also map a
+        # real host name to an IP address or a gateway, which HTTPS URLs do not use.
+        if ssh_host and ("." not in host or ssh_host in host or PUBLIC_HOST.fullmatch(ssh_host)):
+            address = f"{ssh_host}{slash}{path}"
+    for pattern, canonical in OTHER_ADDRESSES:
+        if match := re.fullmatch(pattern, address):
+            address = match.expand(canonical)
     return address
 
 
 def _read_ssh_host(alias: str) -> str:
     """Return the `HostName` of an alias in `~/.ssh/config`, or ''. `ssh -G` would run the programs of `Match exec`."""
-    applies = False
+    in_matching_block = False
     with suppress(OSError):
+        # Without a home directory, `~` stays relative. The /dev/null prefix makes such a path impossible.
         settings = read_start(os.path.join("/dev/null", os.path.expanduser("~/.ssh/config")), CONFIG_BYTES)
-        for name, value in SSH_SETTING.findall(settings.lower().replace('"', "")):
-            if name != "hostname":
-                applies = name == "host" and alias in value.split()
-            elif applies:
+        for keyword, value in SSH_SETTING.findall(settings.lower().replace('"', "")):
+            if keyword != "hostname":
+                in_matching_block = keyword == "host" and alias in value.split()
+            elif in_matching_block:
                 return str(value).strip().replace("%h", alias)
     return ""
 
@@ -155,7 +175,7 @@ def _local_identity(path: str) -> str:
 
 
 def read_start(path: str, bytes_max: int = SMALL_FILE_BYTES) -> str:
-    """Return the start of a file, or '' if the path is no regular file."""
+    """Return the start of a file without null characters, or '' if the path is not a regular file."""
     if not os.path.isfile(path):
         return ""
     # Without O_NONBLOCK, this would wait for ever if a FIFO has just replaced the file.

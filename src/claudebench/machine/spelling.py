@@ -15,12 +15,15 @@ PARENTS_MAX = 100
 
 
 def fold(name: str) -> str:
-    """Return the same text for all spellings of a name."""
+    """Normalise a name's case and Unicode form, so that equivalent spellings compare equal."""
     return normalize("NFC", name.casefold())
 
 
 def ignores_case(directory: str) -> bool:
-    """Return whether the disk of an absolute directory ignores case. For an empty or missing one, its parent counts."""
+    """Return whether a directory's file system ignores case, by looking up one entry with its case swapped.
+
+    If the directory is missing or has no suitable entry, its parent is tested instead.
+    """
     for _ in range(PARENTS_MAX):
         with suppress(OSError, ValueError), os.scandir(directory) as entries:
             for entry in islice(entries, ENTRIES_MAX):
@@ -31,8 +34,9 @@ def ignores_case(directory: str) -> bool:
 
 
 def stored_name(directory: str, name: str) -> str:
-    """Return a name as its directory lists it. That of a missing file stays."""
-    if name == name.swapcase() or _is_same_file(directory, name, name.swapcase()):  # else the disk distinguishes case
+    """Return a name in the spelling that its directory lists. A missing file's name is returned unchanged."""
+    may_ignore_case = name == name.swapcase() or _is_same_file(directory, name, name.swapcase())
+    if may_ignore_case:
         folded = fold(name)
         with suppress(OSError, ValueError), os.scandir(directory) as entries:
             for entry in islice(entries, ENTRIES_MAX):
@@ -43,10 +47,10 @@ def stored_name(directory: str, name: str) -> str:
 
 def stored_path(path: str) -> str:
     """Return an absolute path without symbolic links, and with each name as its directory lists it."""
-    found = "/"
+    resolved = "/"
     for name in filter(None, os.path.realpath(path).split("/")):
-        found = os.path.join(found, stored_name(found, name))
-    return found
+        resolved = os.path.join(resolved, stored_name(resolved, name))
+    return resolved
 
 
 def _is_same_file(directory: str, name: str, other: str) -> bool:

@@ -1,10 +1,10 @@
-"""The workspace of a directory: that of its Git repository.
+"""Finds a directory's workspace, which is determined by its Git repository.
 
 The name is the one in `claudebench.toml`, else it consists of the repository's name and a hash of its `origin` URL, or
 of its path if it has none. Worktrees and all clones of one origin share it.
 
-A hostile repository could name the workspace of another one in `claudebench.toml` to read its tasks. Therefore a file
-of the user records which repository uses which name, and a second one needs `join_workspace`.
+A hostile repository could name another repository's workspace in `claudebench.toml` to read its tasks. The user's
+`workspaces.json` therefore records which repository owns each name. Any other repository needs `join_workspace`.
 """
 
 from __future__ import annotations
@@ -32,22 +32,23 @@ LOCK_WITHIN_S = 1.0
 
 WORKSPACE = re.compile(r"[a-z0-9-]{1,40}\Z")
 WORKSPACE_RULE = "use up to 40 lowercase letters, digits and hyphens"
-SHORT_HASH, LONG_HASH = 6, 16
-"""Anyone can choose an origin whose short hash is that of another one. The second repository gets the long hash."""
+# Hash lengths in a name. An attacker can craft an origin with a colliding short hash; it then gets the long one.
+SHORT_HASH = 6
+LONG_HASH = 16
 _HASH = re.compile(r"-([0-9a-f]{6}|[0-9a-f]{16})\Z")
 RESERVED = re.compile(r"(default|setup-check)\Z|member-|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
-"""Names that `claudebench.toml` cannot take without confirmation: those of the server, and those made of a hash."""
+"""Names that `claudebench.toml` cannot take without confirmation: the server's own, and names ending in a hash."""
 NAMES_SHOWN = 5
 EXACT = "."
-"""After a name in a URL, it prevents that the server takes it for a short one."""
+"""A suffix for a workspace name in a URL. It stops the server from expanding the name as an abbreviation."""
 
 
 class SavedWorkspaceNames(NamedTuple):
-    """The workspace names of this user's repositories, which are given by their `id`."""
+    """The content of `workspaces.json`. It refers to repositories and directories by `Repository.id`."""
 
     owners: dict[str, str]  # name -> the first repository that used it
     joined: dict[str, str]  # repository -> the name that the user chose
-    latest: dict[str, str]  # main directory -> its name, until a new one is reported to the user
+    latest: dict[str, str]  # main directory -> its last known name, used to report a change to the user
 
 
 def read_names() -> SavedWorkspaceNames:
@@ -61,7 +62,7 @@ def read_names() -> SavedWorkspaceNames:
 
 @contextmanager
 def change_names() -> Iterator[SavedWorkspaceNames]:
-    """Save the changes that the block makes. Only the newest `NAMES_MAX` entries of each table are kept."""
+    """Lock and read the saved names, then save the block's changes. Each table keeps its newest `NAMES_MAX` entries."""
     path = names_file()
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.with_suffix(".lock").open("w") as lock:
@@ -69,9 +70,9 @@ def change_names() -> Iterator[SavedWorkspaceNames]:
         names = read_names()
         yield names
         newest = {field: dict(list(table.items())[-NAMES_MAX:]) for field, table in names._asdict().items()}
-        written = path.with_suffix(".new")
-        written.write_text(json.dumps(newest, indent=1), encoding="utf-8")
-        written.replace(path)
+        temporary = path.with_suffix(".new")
+        temporary.write_text(json.dumps(newest, indent=1), encoding="utf-8")
+        temporary.replace(path)
 
 
 def _lock(file: IO[str]) -> None:
@@ -89,7 +90,7 @@ def _lock(file: IO[str]) -> None:
 
 
 def names_file() -> Path:
-    """Return the path of the file, which is beside the user's settings."""
+    """Return the path of `workspaces.json`, which is beside the user's settings."""
     folder = os.environ.get("XDG_CONFIG_HOME", "")  # not from `claudebench.settings`, which takes 20 ms to import
     if not os.path.isabs(folder):
         folder = os.path.expanduser("~/Library/Application Support" if sys.platform == "darwin" else "~/.config")
@@ -100,7 +101,7 @@ def names_file() -> Path:
 class WorkspaceChoice(NamedTuple):
     """The workspace of a directory, '' outside a repository, and notes for the user about what was ignored.
 
-    The notes contain text of the repository, which can hold control characters.
+    The notes quote text from the repository, which can contain control characters.
     """
 
     name: str
@@ -119,27 +120,30 @@ def without_hash(workspace: str) -> str:
 
 def shorten_workspaces(names: Iterable[str]) -> dict[str, str]:
     """Return the shortest name for each workspace that `expand_workspace` maps back to it."""
-    short = {name: without_hash(name) for name in names}
-    uses = Counter(short.values())
-    return {name: each if uses[each] == 1 else name for name, each in short.items()}
+    short_names = {name: without_hash(name) for name in names}
+    uses = Counter(short_names.values())
+    return {name: short if uses[short] == 1 else name for name, short in short_names.items()}
 
 
 def expand_workspace(name: str, known: Collection[str]) -> str:
-    """Return the workspace that has this name, else the one that has it before its hash, else the name of a new one.
+    """Expand an abbreviation such as `shop` to the known workspace `shop-1a2b3c`. Return other names unchanged.
 
     Raises:
-        Conflict: several have it before their hash.
+        Conflict: the abbreviation matches several workspaces.
     """
     if name in known:
         return name
-    found = sorted(each for each in known if each.startswith(name) and without_hash(each) == name)
-    if len(found) > 1:
-        raise Conflict(f"several workspaces are called {name}; use one of these: {', '.join(found[:NAMES_SHOWN])}")
-    return found[0] if found else name
+    matches = sorted(full_name for full_name in known if full_name.startswith(name) and without_hash(full_name) == name)
+    if len(matches) > 1:
+        raise Conflict(f"several workspaces are called {name}; use one of these: {', '.join(matches[:NAMES_SHOWN])}")
+    return matches[0] if matches else name
 
 
 def as_exact(name: str) -> str:
-    """Return the name for a URL. Otherwise a repository could reach another one by naming it in `claudebench.toml`."""
+    """Mark a workspace name for a URL, so that the server does not expand it as an abbreviation.
+
+    Otherwise, a repository that names `bank` in its `claudebench.toml` could reach the workspace `bank-1a2b3c`.
+    """
     return name + EXACT if name and not _HASH.search(name) else name
 
 
@@ -161,11 +165,12 @@ def find_workspace_and_notes(directory: Path | str) -> WorkspaceChoice:
     if repository is None:
         return WorkspaceChoice("")
     name, notes = _choose_workspace(repository)
-    if not (former := _replace_former_name(repository, name)):
+    previous_name = _record_name_change(repository, name)
+    if not previous_name:
         return WorkspaceChoice(name, notes)
     note = (
-        f"the origin of this repository has changed, so its workspace is {name}; to go on with its earlier tasks: "
-        f"claudebench init --workspace {former}"
+        f"the origin of this repository has changed, so its workspace is {name}; to continue with its earlier tasks: "
+        f"claudebench init --workspace {previous_name}"
     )
     return WorkspaceChoice(name, (*notes, note))
 
@@ -183,30 +188,38 @@ def join_workspace(directory: Path | str, name: str) -> None:
         raise SettingsError(f"{directory} is in no Git repository; change to one, or set CLAUDEBENCH_WORKSPACE={name}")
     try:
         with change_names() as names:
-            names.joined[repository.id] = names.latest[repository.without_origin.id] = name
+            names.joined[repository.id] = name
+            names.latest[repository.without_origin.id] = name
             names.owners.setdefault(name, repository.id)
     except OSError as error:
         raise SettingsError(f"{names_file()} cannot be written: {error.strerror}") from None
 
 
 def _choose_workspace(repository: Repository) -> WorkspaceChoice:
+    """Choose a repository's workspace, and record the repository as the owner of a new name.
+
+    The order of preference is: a workspace that the user joined, the name in `claudebench.toml`, a name with a hash.
+    """
     wanted, notes = _read_project_file(repository.project_file)
     if not wanted and not repository.root:
         return WorkspaceChoice("", notes)
     names = read_names()
+    # A repository may be saved under its canonical address, its origin's address as written, or its directory.
     as_written = repository._replace(identity=repository.address)
-    place = repository.without_origin.id
-    if joined := names.joined.get(repository.id) or names.joined.get(as_written.id) or names.joined.get(place):
+    directory_id = repository.without_origin.id
+    if joined := names.joined.get(repository.id) or names.joined.get(as_written.id) or names.joined.get(directory_id):
         return WorkspaceChoice(joined, notes)
-    if as_written.id in names.owners.values():  # it got its name before its other URLs counted as the same one
+    if as_written.id in names.owners.values():  # keep a name that was assigned before the address was canonicalised
         repository = as_written
     name = _find_free_name(repository, wanted, names)
-    if names.owners.get(name) != repository.id or (name != wanted and place not in names.latest):
-        with suppress(OSError), change_names() as names:  # a sandbox may only read the file
-            name = _find_free_name(repository, wanted, names)  # another process may have taken the first one
+    is_owner = names.owners.get(name) == repository.id
+    is_new_directory = name != wanted and directory_id not in names.latest
+    if not is_owner or is_new_directory:
+        with suppress(OSError), change_names() as names:  # in a sandbox, the file may be read-only
+            name = _find_free_name(repository, wanted, names)  # another process may have taken it in the meantime
             names.owners[name] = repository.id
             if name != wanted:
-                names.latest.setdefault(place, name)
+                names.latest.setdefault(directory_id, name)
     if wanted in {"", name}:
         return WorkspaceChoice(name, notes)
     note = (
@@ -217,35 +230,40 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
 
 
 def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
-    """Return the first name that no other repository has: the wanted one, else one with a hash."""
+    """Return the first name that no other repository owns: `wanted` if allowed, then the short hash, then the long."""
     short = _name_with_hash(repository, SHORT_HASH)
     long = _name_with_hash(repository, LONG_HASH)
     own_ids = {repository.id, repository.without_origin.id}
-    # `--workspace bank` means bank-1a2b3c only until a workspace has exactly this name.
-    shortened = {without_hash(name) for name, owner in names.owners.items() if owner not in own_ids} if wanted else ()
-    is_reserved = RESERVED.match(wanted) or (wanted in shortened and wanted not in names.owners)
-    may_take = wanted and (wanted in {short, long} or not is_reserved)
-    for name in (wanted, short) if may_take else (short,):
-        if names.owners.get(name, repository.id) in own_ids:
-            return name
+    if wanted:
+        # A workspace named `bank` would capture `--workspace bank`, which so far abbreviates `bank-1a2b3c`.
+        abbreviations = {without_hash(name) for name, owner in names.owners.items() if owner not in own_ids}
+        is_reserved = RESERVED.match(wanted) or (wanted in abbreviations and wanted not in names.owners)
+        is_allowed = wanted in {short, long} or not is_reserved
+        if is_allowed and (wanted not in names.owners or names.owners[wanted] in own_ids):
+            return wanted
+    if short not in names.owners or names.owners[short] in own_ids:
+        return short
     return long
 
 
 def _name_with_hash(repository: Repository, hash_chars: int) -> str:
-    name = re.sub(r"[^a-z0-9]+", "-", os.path.basename(repository.identity).lower()[:100]).strip("-")
-    return f"{name[: 39 - hash_chars].rstrip('-') or 'repository'}-{repository.id[:hash_chars]}"
+    """Return a valid workspace name made of the repository's name and hash, such as `shop-1a2b3c`."""
+    base_name = os.path.basename(repository.identity).lower()[:100]
+    slug = re.sub(r"[^a-z0-9]+", "-", base_name).strip("-")
+    slug = slug[: 39 - hash_chars].rstrip("-") or "repository"  # 40 characters with the hyphen and the hash
+    return f"{slug}-{repository.id[:hash_chars]}"
 
 
-def _replace_former_name(repository: Repository, name: str) -> str:
-    """Save the workspace of a directory, and return the one that it had with another origin, else ''."""
-    place = repository.without_origin.id
-    if not _HASH.search(name) or read_names().latest.get(place, name) == name:
+def _record_name_change(repository: Repository, name: str) -> str:
+    """Save a directory's new hashed workspace name. Return the previous name if a new origin changed it, or else ''."""
+    directory_id = repository.without_origin.id
+    if not _HASH.search(name) or read_names().latest.get(directory_id, name) == name:
         return ""
     with suppress(OSError), change_names() as names:
-        former = names.latest.get(place, name)
-        names.latest[place] = name
-        is_chosen = name in (names.joined.get(repository.id), names.joined.get(place))
-        return "" if former == name or is_chosen else former
+        previous_name = names.latest.get(directory_id, name)
+        names.latest[directory_id] = name
+        was_joined = name in (names.joined.get(repository.id), names.joined.get(directory_id))
+        return "" if previous_name == name or was_joined else previous_name
     return ""
 
 
