@@ -59,7 +59,7 @@ async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path:
         await check_looks(page)
         assert not (shop / ".env").exists()
         await dialog.get_by_role("button", name="Change").click()
-        await expect(dialog.get_by_role("status")).to_contain_text("To take this back: claudebench undo c-")
+        await expect(dialog.get_by_role("status")).to_contain_text("To revert this: claudebench undo c-")
         await expect(page).to_have_title("Now · ClaudeBench")
         assert (shop / ".env").read_text() == "KEY=1\n"
 

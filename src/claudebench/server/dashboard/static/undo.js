@@ -20,7 +20,7 @@ async function request(button, fingerprint) {
   if (plan.undoId) button.dispatchEvent(new CustomEvent("called", { bubbles: true }));
   if (number !== latest) return;
   if (plan instanceof Error) return show(plan.message.replace(/^./, (first) => first.toUpperCase()));
-  if (plan.undoId) return show(`Done: ${count(plan.files)} changed. To take this back: claudebench undo ${plan.undoId}`, plan.steps);
+  if (plan.undoId) return show(`Done: ${count(plan.files)} changed. To revert this: claudebench undo ${plan.undoId}`, plan.steps);
   show(plan.files ? `In ${plan.checkout}, the undo would do this:` : "Nothing is left that an undo can change.", plan.steps);
   Object.assign(apply, { hidden: !plan.files, textContent: `Change ${count(plan.files)}`, onclick: () => request(button, plan.fingerprint) });
 }
