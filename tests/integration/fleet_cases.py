@@ -224,8 +224,8 @@ async def a_call_that_failed(case: CaseClient) -> None:
 
 
 @case(
-    ours="local t, limits = load_task(n), capabilities(instance)\n",
-    old="local t, limits = load_task(n), capabilities(instance)\nt.owner = ''\n",
+    ours="local limits = capabilities(instance)\n",
+    old="local limits = capabilities(instance)\nt.owner = ''\n",
 )
 async def a_race_for_a_task(case: CaseClient) -> None:
     """One of ten concurrent calls gets it. The old server read and wrote in separate commands."""

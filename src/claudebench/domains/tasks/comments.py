@@ -1,4 +1,4 @@
-"""`task.comment`: comments of people. Those of agent sessions are in the same list (core/ledger/task.lua)."""
+"""`task.comment`: comments by users. Comments by agent sessions go into the same list (core/ledger/task.lua)."""
 
 from __future__ import annotations
 
@@ -45,11 +45,13 @@ class TaskCommented(EventPayload):
     text: str
 
 
-EVENTS = (EventType("task.commented", "a person or an agent commented on a task", TaskCommented),)
+EVENTS = (EventType("task.commented", "a user or an agent commented on a task", TaskCommented),)
 
 
 @dataclass(frozen=True, slots=True)
 class CommentStore:
+    """Stores the comments on tasks."""
+
     connection: Connection
 
     async def add(self, origin: Origin, n: int, by: str, text: str) -> Change[TaskComment]:
@@ -60,7 +62,7 @@ class CommentStore:
 
 @handler("task.comment", right="work", consistency=Consistency.LINEARIZABLE)
 async def comment(request: TaskCommentRequest, context: Context, comments: CommentStore) -> TaskComment:
-    """Comment on a task; it keeps its newest 100.
+    """Comment on a task. A task keeps its newest 100 comments.
 
     An agent that works on the task reads the comment after its next tool call. Whoever takes the task reads it, too.
     """

@@ -17,7 +17,7 @@ class TaskChanged(EventPayload, kw_only=True):
     `leaseUntilMs` and `completedMs` are 0 if they are not set. `waitsFor` is the number of dependencies that are not
     completed, `blocked` the number of those that failed, were cancelled or deleted; both are absent if 0. `lost` is the
     number of workers that stopped without a report, `releases` the number of times that a worker released the task.
-    `runAtMs` is the end of a delay. `member` is whose task it is, and absent for the owner of the server.
+    `runAtMs` is the end of a delay. `member` is the member who owns the task; it is absent for the server's owner.
     """
 
     id: str
@@ -81,7 +81,7 @@ class TaskFailure(TaskChanged):
     """The error of the task.
 
     If the holder reported the failure, `fenced` is true if its request had an epoch. Otherwise `reason` is the cause,
-    such as `time limit`, and `from` the last holder of a task that was taken back.
+    such as `time limit`, and `from` is the holder that lost the task.
     """
 
     fenced: bool | UnsetType = UNSET
@@ -105,7 +105,7 @@ class TaskReleased(TaskChanged):
 
 
 class TaskAsked(TaskChanged):
-    """The question is the `result` of the attempt: `text`, `kind`, `by`, and `at` in milliseconds."""
+    """The state of a task with an open question. `result` is the question: `text`, `kind`, `by`, and `at` in ms."""
 
     result: Raw
 
@@ -139,8 +139,8 @@ EVENTS = (
     EventType("task.failed", "a task failed and will not be retried automatically", TaskFailure),
     EventType("task.cancelled", "an unfinished task was cancelled", TaskCancelled),
     EventType("task.released", "a task lost its holder and can be claimed again", TaskReleased),
-    EventType("task.asked", "a task lost its holder and waits for the answer of a person", TaskAsked),
-    EventType("task.answered", "a person answered the question of a task, which can be claimed again", TaskChanged),
+    EventType("task.asked", "a task lost its holder and waits for the answer of a user", TaskAsked),
+    EventType("task.answered", "a user answered the question of a task, which can be claimed again", TaskChanged),
     EventType("task.updated", "the text, description, priority, labels or metadata of a task changed", TaskUpdated),
     EventType("task.reopened", "a completed, failed or cancelled task was reset to pending", TaskChanged),
     EventType("task.unblocked", "the last dependency of a task was completed", TaskDependencyChanged),

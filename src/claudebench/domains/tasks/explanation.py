@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 EXPLAIN = LuaScript(__package__, "explain")
 SCRIPTS = (EXPLAIN,)
-NAMED_MAX = 3
+NAMED_MAX = 3  # names that a sentence lists before "N others"
+# For each unit: the shortest duration that uses it (ms), its length (ms), and its name.
 UNITS = ((172_800_000, 86_400_000, "days"), (7_200_000, 3_600_000, "h"), (120_000, 60_000, "min"))
 START_WORKER = "claudebench work"
 ASK_AGENT = 'an agent session takes a task when you write to it: "take the next task"'
@@ -62,7 +63,7 @@ Reason = Literal[
 CLAIMABLE: frozenset[Reason] = frozenset(
     {"no_worker", "member", "denied", "capacity", "worker_paused", "session", "queue", "next", "leader"}
 )
-"""Reasons of tasks that somebody could take if no agent was halted."""
+"""The reasons that mean a task is ready. While agents are halted, the halt is reported instead."""
 
 
 class TaskExplanation(msgspec.Struct, rename="camel"):
@@ -75,30 +76,32 @@ class TaskExplanation(msgspec.Struct, rename="camel"):
     next_step: Annotated[str, Meta(description="A command that helps")] | UnsetType = UNSET
 
 
-class TaskReason(msgspec.Struct, kw_only=True):
-    """The reply of explain.lua.
+class OpenDependency(NamedTuple):
+    """A task that another task waits for. Its status can also be `deleted`."""
 
-    `instances` are the holder, or those to which the reason applies. `seen_ms` is the time of the last request of the
-    holder, 0 if it is not alive. `required` are the type and the roles of the task, `roles` those that the nearest
-    instance lacks. `before` is the number of more urgent tasks. `is_placed` is set if the scheduler reserved the task.
-    """
+    number: str
+    status: str
+
+
+class TaskReason(msgspec.Struct, kw_only=True):
+    """The facts from which an explanation is written, as explain.lua returns them."""
 
     status: Status
     reason: Reason
     now_ms: int
-    instances: list[str] = []
-    since_ms: int = 0
-    seen_ms: int = 0
-    until_ms: int = 0
-    ending: Literal["", "lease", "time limit"] = ""
+    instances: list[str] = []  # the holder, or the instances to which the reason applies
+    since_ms: int = 0  # when the attempt began, or when the task finished
+    seen_ms: int = 0  # the time of the holder's last request, 0 if it is not alive
+    until_ms: int = 0  # when the reason ends, such as the end of a lease or delay
+    ending: Literal["", "lease", "time limit"] = ""  # which limit of the attempt expires at `until_ms`
     attempts: int = 0
-    dependencies: list[tuple[str, str]] = []
-    required: str = ""
-    roles: list[str] = []
-    before: int = 0
-    is_placed: bool = False
+    dependencies: list[OpenDependency] = []
+    required: str = ""  # the task's type and roles, such as "@resize,gpu"
+    roles: list[str] = []  # the roles that the best-matching instance lacks
+    before: int = 0  # the number of more urgent tasks
+    is_placed: bool = False  # the scheduler reserved the task
     question: str = ""
-    pause: str = ""
+    pause: str = ""  # why the first of `instances` is paused
     member: str = ""
 
 
@@ -114,26 +117,29 @@ _decode_reason = msgspec.msgpack.Decoder(TaskReason).decode
 
 @dataclass(frozen=True, slots=True)
 class ExplanationStore:
+    """Reads from the store why a task does not run, and puts that into words."""
+
     connection: Connection
 
     async def explain(self, workspace: str, n: int, given_ms: str, halt: Halt | None = None) -> TaskExplanation:
-        found = _decode_reason(await self.connection.run(EXPLAIN, workspace, given_ms, n))
-        if halt and found.reason in CLAIMABLE:
+        facts = _decode_reason(await self.connection.run(EXPLAIN, workspace, given_ms, n))
+        if halt and facts.reason in CLAIMABLE:
             return TaskExplanation(
-                f"t-{n}", found.status, "halted", f"Nobody can take it: {halt.notice}.", "claudebench resume"
+                f"t-{n}", facts.status, "halted", f"Nobody can take it: {halt.notice}.", "claudebench resume"
             )
-        explanation = EXPLAIN_REASON.get(found.reason, _explain_workers)(f"t-{n}", found)
-        return TaskExplanation(f"t-{n}", found.status, found.reason, explanation.text, explanation.next_step or UNSET)
+        explain_reason = EXPLAIN_REASON.get(facts.reason, _explain_workers)
+        explanation = explain_reason(f"t-{n}", facts)
+        return TaskExplanation(f"t-{n}", facts.status, facts.reason, explanation.text, explanation.next_step or UNSET)
 
 
-def _explain_end(task_id: str, found: TaskReason) -> Explanation:
-    ago = f"{_duration(found.now_ms - found.since_ms)} ago"
-    by = " ".join(found.instances)
-    if found.reason == "completed":
+def _explain_end(task_id: str, facts: TaskReason) -> Explanation:
+    ago = f"{_duration(facts.now_ms - facts.since_ms)} ago"
+    by = " ".join(facts.instances)
+    if facts.reason == "completed":
         return Explanation(f"{by or 'Somebody'} completed it {ago}.")
-    if found.reason == "cancelled":
+    if facts.reason == "cancelled":
         return Explanation(f"It was cancelled {ago}.", f"claudebench task retry {task_id}")
-    if found.reason == "failed":
+    if facts.reason == "failed":
         text = f"{by or 'Somebody'} reported {ago} that it failed."
     else:
         text = f"It failed too often and became a dead letter {ago}." + (f" Its last worker was {by}." if by else "")
@@ -142,34 +148,35 @@ def _explain_end(task_id: str, found: TaskReason) -> Explanation:
     )
 
 
-def _explain_holder(task_id: str, found: TaskReason) -> Explanation:
-    left = _duration(found.until_ms - found.now_ms)
-    if found.instances == [""]:
+def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
+    left = _duration(facts.until_ms - facts.now_ms)
+    if facts.instances == [""]:
         return Explanation(f"Its status was set without a worker. Unless it is completed, it is free again in {left}.")
-    (holder,) = found.instances
-    if not found.seen_ms:
+    (holder,) = facts.instances
+    if not facts.seen_ms:
         return Explanation(f"{holder} has it, but is silent for too long. It is free again in a moment.")
-    state = f"Its last request was {_duration(found.now_ms - found.seen_ms)} ago"
-    if found.is_placed:
+    state = f"Its last request was {_duration(facts.now_ms - facts.seen_ms)} ago"
+    if facts.is_placed:
         return Explanation(
             f"The scheduler reserved it for {holder}, which has not started it. {state}. "
             "Other workers that have nothing to do can still get it."
         )
-    if found.reason == "reserved":
+    if facts.reason == "reserved":
         return Explanation(
             f"It is reserved for {holder}, which has not started it. {state}.", f"claudebench task unassign {task_id}"
         )
     end = (
-        f"Its {found.ending} ends in {left}"
-        if found.ending
+        f"Its {facts.ending} ends in {left}"
+        if facts.ending
         else f"If no other one follows within {left}, the task is free again"
     )
-    return Explanation(f"{holder} has worked on it for {_duration(found.now_ms - found.since_ms)}. {state}. {end}.")
+    return Explanation(f"{holder} has worked on it for {_duration(facts.now_ms - facts.since_ms)}. {state}. {end}.")
 
 
-def _explain_dependencies(task_id: str, found: TaskReason) -> Explanation:
+def _explain_dependencies(task_id: str, facts: TaskReason) -> Explanation:
+    # Name the dependencies that block the task first, because the next step is about the first one.
     order = {"deleted": 0, "failed": 1, "cancelled": 1}
-    dependencies = sorted(found.dependencies, key=lambda each: order.get(each[1], 2))
+    dependencies = sorted(facts.dependencies, key=lambda dependency: order.get(dependency.status, 2))
     names = [f"t-{n} ({status.replace('_', ' ')})" for n, status in dependencies]
     n, status = dependencies[0]
     if status == "deleted":
@@ -180,8 +187,8 @@ def _explain_dependencies(task_id: str, found: TaskReason) -> Explanation:
     return Explanation(f"It waits for {_join(names)}.", next_step)
 
 
-def _explain_question(task_id: str, found: TaskReason) -> Explanation:
-    question = read_question(found.question.encode())
+def _explain_question(task_id: str, facts: TaskReason) -> Explanation:
+    question = read_question(facts.question.encode())
     if question.kind == "question":
         return Explanation(f"{question.by} asks: {question.text}", f"claudebench task answer {task_id} TEXT")
     if question.kind == "budget":
@@ -190,70 +197,73 @@ def _explain_question(task_id: str, found: TaskReason) -> Explanation:
     return Explanation(text, f"claudebench task answer {task_id} --accept")
 
 
-def _explain_delay(_: str, found: TaskReason) -> Explanation:
-    cause = f"Attempt {found.attempts} failed, and the next one" if found.attempts else "It"
+def _explain_delay(_: str, facts: TaskReason) -> Explanation:
+    cause = f"Attempt {facts.attempts} failed, and the next one" if facts.attempts else "It"
     return Explanation(
-        f"{cause} is delayed for {_duration(found.until_ms - found.now_ms)}, until {iso(found.until_ms)}."
+        f"{cause} is delayed for {_duration(facts.until_ms - facts.now_ms)}, until {iso(facts.until_ms)}."
     )
 
 
-def _explain_type(_: str, found: TaskReason) -> Explanation:
-    if not found.required.startswith("@"):
+def _explain_type(_: str, facts: TaskReason) -> Explanation:
+    if not facts.required.startswith("@"):
         return Explanation("The live workers only do tasks of their types, and it has no type.", START_WORKER)
-    return Explanation(f"No live worker has the function {_type(found)}; start the program that has it.")
+    return Explanation(f"No live worker has the function {_task_type(facts)}; start the program that has it.")
 
 
-def _explain_member(_: str, found: TaskReason) -> Explanation:
-    person = found.member or OWNER
-    return Explanation(f"It waits for a worker of {person}. That of somebody else takes it only with --from {person}.")
+def _explain_member(_: str, facts: TaskReason) -> Explanation:
+    member = facts.member or OWNER
+    return Explanation(f"It waits for a worker of {member}. Other users' workers take it only with --from {member}.")
 
 
-def _type(found: TaskReason) -> str:
-    return found.required.partition(",")[0][1:] if found.required.startswith("@") else ""
+def _task_type(facts: TaskReason) -> str:
+    """Return the task's type, or '' if it has none."""
+    first, _, _ = facts.required.partition(",")
+    return first.removeprefix("@") if first.startswith("@") else ""
 
 
-def _start_worker(found: TaskReason) -> str:
+def _start_worker_command(facts: TaskReason) -> str:
     """Return the command that starts a worker for a task, '' for a task with a type."""
-    if _type(found):
+    if _task_type(facts):
         return ""
-    return f"claudebench worker --roles {found.required} -- claude -p {{text}}" if found.required else START_WORKER
+    return f"claudebench worker --roles {facts.required} -- claude -p {{text}}" if facts.required else START_WORKER
 
 
-def _explain_roles(_: str, found: TaskReason) -> Explanation:
-    required = [each for each in found.required.split(",") if each[0] != "@"]
-    (nearest,) = found.instances
+def _explain_roles(_: str, facts: TaskReason) -> Explanation:
+    required = [role for role in facts.required.split(",") if not role.startswith("@")]
+    (nearest,) = facts.instances
     missing = f"No live worker has {'the role' if len(required) == 1 else 'all of the roles'} {_join(required)}"
-    hint = f": {nearest} comes nearest, but lacks {_join(found.roles)}" if len(required) > len(found.roles) else ""
-    return Explanation(f"{missing}{hint}.", _start_worker(found))
+    hint = f": {nearest} comes nearest, but lacks {_join(facts.roles)}" if len(required) > len(facts.roles) else ""
+    return Explanation(f"{missing}{hint}.", _start_worker_command(facts))
 
 
-def _explain_workers(_: str, found: TaskReason) -> Explanation:
+def _explain_workers(_: str, facts: TaskReason) -> Explanation:
     """Explain why the workers that can take a task have not done so."""
-    if found.reason == "no_worker":
-        program = f"; start the program that has the function {_type(found)}" if _type(found) else ""
-        return Explanation(f"No worker is alive{program}.", _start_worker(found))
-    names = _join(found.instances)
-    tasks = "task comes" if found.before == 1 else "tasks come"
-    before = f" {found.before} more urgent {tasks} first." if found.before else ""
-    if found.reason == "denied":
-        left = _duration(found.until_ms - found.now_ms)
+    if facts.reason == "no_worker":
+        program = f"; start the program that has the function {_task_type(facts)}" if _task_type(facts) else ""
+        return Explanation(f"No worker is alive{program}.", _start_worker_command(facts))
+    names = _join(facts.instances)
+    tasks = "task comes" if facts.before == 1 else "tasks come"
+    before = f" {facts.before} more urgent {tasks} first." if facts.before else ""
+    if facts.reason == "denied":
+        left = _duration(facts.until_ms - facts.now_ms)
         return Explanation(
-            f"It is kept for other workers for {left} more, because {names} failed it.{before}", _start_worker(found)
+            f"It is kept for other workers for {left} more, because {names} failed it.{before}",
+            _start_worker_command(facts),
         )
-    if found.reason == "capacity":
+    if facts.reason == "capacity":
         return Explanation(
-            f"The workers that can take it have reached their capacity: {names}.{before}", _start_worker(found)
+            f"The workers that can take it have reached their capacity: {names}.{before}", _start_worker_command(facts)
         )
-    if found.reason == "worker_paused":
-        return Explanation(f"{found.instances[0]} takes no tasks: {found.pause.rstrip('.')}.", "claudebench resume")
-    if found.reason == "session":
-        return Explanation(f"{names} can take it, but {ASK_AGENT}.{before}", _start_worker(found))
+    if facts.reason == "worker_paused":
+        return Explanation(f"{facts.instances[0]} takes no tasks: {facts.pause.rstrip('.')}.", "claudebench resume")
+    if facts.reason == "session":
+        return Explanation(f"{names} can take it, but {ASK_AGENT}.{before}", _start_worker_command(facts))
     return Explanation(f"{names} can take it, but{before}" if before else f"{names} can take it now.")
 
 
-def _explain_leader(_: str, found: TaskReason) -> Explanation:
-    names = _join(found.instances)
-    if found.until_ms <= found.now_ms:
+def _explain_leader(_: str, facts: TaskReason) -> Explanation:
+    names = _join(facts.instances)
+    if facts.until_ms <= facts.now_ms:
         return Explanation(f"{names} can take it, but no server leads the workspace. That ends in seconds.")
     return Explanation(f"{names} can take it. The leader assigns it in a moment.")
 
@@ -268,7 +278,9 @@ def _duration(ms: int) -> str:
 
 def _join(names: Sequence[str]) -> str:
     """Return up to NAMED_MAX names and the number of the others."""
-    shown = [*names[:NAMED_MAX], *([f"{len(names) - NAMED_MAX} others"] if len(names) > NAMED_MAX else [])]
+    shown = list(names[:NAMED_MAX])
+    if len(names) > NAMED_MAX:
+        shown.append(f"{len(names) - NAMED_MAX} others")
     return join_names(shown)
 
 
@@ -296,17 +308,18 @@ async def why(
 ) -> TaskExplanation:
     """Explain in one sentence why a task does not run, or who has it."""
     halt = halts.find(context.workspace, context.identity.member)
-    found = await explanations.explain(context.workspace, task_number(request.id), context.given_ms, halt)
-    if found.reason == "next" and await pause.is_paused():
-        found.reason = "paused"
-        found.next_step = "claudebench event delivery resume"
-        found.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
-    is_open = found.reason in CLAIMABLE or found.status == "in_progress"
-    if is_open and (use := (await halts.check_budgets(context.call, taskId=found.id)).reached):
-        found.next_step = use.next_step
-        if use.next_step not in found.explanation:  # the pause of a worker may name the budget already
-            found.explanation += f" No agent works on it: {use.notice}."
-    return found
+    reply = await explanations.explain(context.workspace, task_number(request.id), context.given_ms, halt)
+    if reply.reason == "next" and await pause.is_paused():
+        reply.reason = "paused"
+        reply.next_step = "claudebench event delivery resume"
+        reply.explanation += f" Subscribers get no events, because deliveries are paused: {pause.state.reason}."
+    if reply.reason in CLAIMABLE or reply.status == "in_progress":
+        budgets = await halts.check_budgets(context.call, taskId=reply.id)
+        if exhausted := budgets.reached:
+            reply.next_step = exhausted.next_step
+            if exhausted.next_step not in reply.explanation:  # a worker's pause may name the budget already
+                reply.explanation += f" No agent works on it: {exhausted.notice}."
+    return reply
 
 
 COMMANDS = (why,)

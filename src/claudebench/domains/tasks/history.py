@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from claudebench.domains.tasks.model import Task, TaskListRequest
 
-COUNTED_MAX = 10_000
+COUNTED_MAX = 10_000  # a list stops counting its matches here
 PAGE_BYTES = 1_048_576
 SCORES = {
     "createdAt": TASKS.c.n,
@@ -43,23 +43,25 @@ PENDING_KINDS = {
     "reserved": [TASKS.c.status == "pending", TASKS.c.assigned_to != ""],
     "blocked": [TASKS.c.status == "pending", TASKS.c.assigned_to == "", TASKS.c.waits_for > 0],
 }
-LEFT_OUT = ("task.output", "task.progressed")
+LEFT_OUT = ("task.output", "task.progressed")  # event types that the history omits
 _decode_labels = msgspec.json.Decoder(list[str]).decode
 
 
 def get(connection: Connection, workspace: str, n: int) -> Task:
+    """Return task number `n` from the record, or raise NotFound."""
     row = connection.execute(select(TASKS).where(TASKS.c.workspace == workspace, TASKS.c.n == n)).mappings().first()
     if not row:
         raise NotFound("the task does not exist, or is not recorded yet", reason="unknown")
     if row["deleted"]:
         raise NotFound("the task was deleted", reason="gone")
-    task = _task(row)
+    task = _task_from_row(row)
     task.description = row["description"] or UNSET
     task.arguments = Raw(row["arguments"].encode()) if row["arguments"] else UNSET
     return task
 
 
 def list_tasks(connection: Connection, workspace: str, request: TaskListRequest) -> TaskPage:
+    """Return a page of the recorded tasks that match the request, without descriptions and arguments."""
     query_hash = request.query_hash()
     filters = _filters(workspace, request)
     score = SCORES[request.order_by]
@@ -71,7 +73,7 @@ def list_tasks(connection: Connection, workspace: str, request: TaskListRequest)
     matches = select(TASKS.c.n).where(*filters).limit(COUNTED_MAX).subquery()
     total = connection.scalar(select(func.count()).select_from(matches)) or 0
     page = TaskPage(
-        tasks=[_task(row) for row in page_rows],
+        tasks=[_task_from_row(row) for row in page_rows],
         total_count=total,
         total_count_exact=total < COUNTED_MAX,
         has_more=len(rows) > len(page_rows),
@@ -101,13 +103,15 @@ def _filters(workspace: str, request: TaskListRequest) -> list[ColumnElement[boo
         filters.append(TASKS.c.assigned_to == request.assigned_to)
     if request.priority is not None:
         filters.append(TASKS.c.priority <= request.priority)
-    if (lowest := request.priority if request.priority_min is None else request.priority_min) is not None:
+    lowest = request.priority if request.priority_min is None else request.priority_min
+    if lowest is not None:
         filters.append(TASKS.c.priority >= lowest)
     if request.type:
         filters.append(TASKS.c.type == request.type)
     if request.parent_id:
         filters.append(TASKS.c.parent == task_number(request.parent_id))
-    if request.label:  # a label contains no character that JSON escapes
+    if request.label:
+        # A case-sensitive substring test: removing the label changes the text. JSON escapes nothing in a label.
         filters.append(func.replace(TASKS.c.labels, f'"{request.label}"', "") != TASKS.c.labels)
     if request.text_prefix is not None:
         filters.append(func.substr(TASKS.c.text, 1, len(request.text_prefix)) == request.text_prefix)
@@ -117,12 +121,14 @@ def _filters(workspace: str, request: TaskListRequest) -> list[ColumnElement[boo
 
 
 def _has_word(word: str) -> ColumnElement[bool]:
-    is_id = re.fullmatch(r"[Tt]-([1-9][0-9]{0,13})", word)
+    """Return the condition that `word` occurs in a task's text or is its id."""
+    id_match = re.fullmatch(r"[Tt]-([1-9][0-9]{0,13})", word)
     in_text = TASKS.c.text.icontains(word, autoescape=True)
-    return or_(TASKS.c.n == int(is_id[1]), in_text) if is_id else in_text
+    return or_(TASKS.c.n == int(id_match[1]), in_text) if id_match else in_text
 
 
 def _after_cursor(request: TaskListRequest, score: Any) -> list[Any]:
+    """Return the conditions that skip the rows of earlier pages."""
     if request.cursor is None:
         return []
     _, last_score, last_n = request.cursor.split("-")
@@ -131,7 +137,7 @@ def _after_cursor(request: TaskListRequest, score: Any) -> list[Any]:
     return [key < last_key if request.is_descending else key > last_key]
 
 
-def _task(row: Any) -> Task:
+def _task_from_row(row: Any) -> Task:
     state = TaskState(
         status=row["status"],
         priority=row["priority"],
@@ -191,20 +197,22 @@ def read_events(connection: Connection, workspace: str, n: int, limit: int) -> l
         .order_by(HISTORY.c.ms.desc(), HISTORY.c.seq.desc())
         .limit(limit)
     )
-    return [
-        Event(
+    events = []
+    for ms, seq, type_, subject, actor, at_ms, payload, meta in reversed(connection.execute(query).all()):
+        trace = TraceContext.decode(meta)
+        event = Event(
             id=format_position((ms, seq)),
             type=type_,
             subject=subject,
             actor=actor,
             time=iso(at_ms),
             payload=Raw(payload.encode()),
-            role=(trace := TraceContext.decode(meta)).role,
+            role=trace.role,
             member=trace.person,
             machine=trace.machine,
         )
-        for ms, seq, type_, subject, actor, at_ms, payload, meta in reversed(connection.execute(query).all())
-    ]
+        events.append(event)
+    return events
 
 
 @handler("task.history", right="read", consistency=Consistency.ORDERED, changes=False, policy=COSTLY_WAITING)

@@ -57,23 +57,27 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
     rows = msgspec.msgpack.encode([_to_row(item, positions, context.identity.member) for item in items])
     try:
         arguments = rows, tasks.queue_max, tasks.priority_aging
-        position, *found = await tasks.connection.change(IMPORT, context.origin(), *arguments)
+        position, *outcomes = await tasks.connection.change(IMPORT, context.origin(), *arguments)
     except NotFound as error:
         problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
-        raise line_error(items[int(str(error.data["item"])) - 1].line, problem) from None
+        item_number = int(str(error.data["item"]))
+        raise line_error(items[item_number - 1].line, problem) from None
     await tasks.connection.witness.reserve(context.workspace)
     imported = [
-        ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, found, strict=True)
+        ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, outcomes, strict=True)
     ]
     return context.record_change(Change(position.decode(), ImportedList(imported, skipped)))
 
 
 def _to_row(item: ListItem, positions: dict[ListItem, int], member: str) -> tuple[object, ...]:
+    """Return an item as import.lua reads it: the hash of its text, its task, and its dependencies."""
     text = item.text
     description = item.description
     if len(text) > TEXT_MAX:
-        text, description = f"{text[: TEXT_MAX - 1]}…", f"{text}\n\n{description}".strip()
-    after = [each[2:] if isinstance(each, str) else positions[each] for each in item.after]
+        description = f"{text}\n\n{description}".strip()
+        text = f"{text[: TEXT_MAX - 1]}…"
+    # A dependency is the id of an existing task, or another item of the list.
+    after = [dependency[2:] if isinstance(dependency, str) else positions[dependency] for dependency in item.after]
     key = sha256(comparable(item.text).encode()).hexdigest()[:20]
     return key, task_to_create(TaskCreateRequest(text=text, description=description), member=member), after
 

@@ -52,15 +52,16 @@ if TYPE_CHECKING:
 ACCEPT = LuaScript(__package__, "accept_loss")
 SCRIPTS = (ACCEPT,)
 EVENTS = (EventType("loss.accepted", "the operator accepted a loss", StoreRolledBack),)
-CAUSE = "lost:"
+CAUSE = "lost:"  # followed by the lost task's id, it is the causation id and idempotency key of the replacement
 RECORD_WITHIN_MS = 10_000
 NAMES_MAX = 3
 ENDED = (*FINISHED, "deleted")
+# The fields of a task that cannot change after its creation.
 UNCHANGED = ("requires", "depends_on", "type", "parent_id", "timeout_ms", "retry_delay_max_ms")
 
 
 class OpenLoss(NamedTuple):
-    """The key `loss`. A further loss changes at least one field."""
+    """A data loss that the operator has not accepted, as stored under `loss`. Any further loss changes a field."""
 
     at_ms: str
     certain: str
@@ -77,6 +78,7 @@ class OpenLosses:
     known: dict[str, OpenLoss] = field(default_factory=dict)
 
     async def read(self, workspace: str) -> None:
+        """Refresh the workspace's entry in `known` from the store."""
         key = prefix(workspace) + KEYS["loss"].tail
         fields = await self.store.at(workspace).command("HMGET", key, "atMs", "certain", "from", "to", "count")
         self.known.pop(workspace, None)
@@ -84,15 +86,18 @@ class OpenLosses:
             self.known[workspace] = OpenLoss(*map(bytes.decode, fields))
 
     def problem(self) -> str:
+        """Describe the open losses for the health report, or return ''."""
         if not self.known:
             return ""
         parts = []
         for certain, verb in (("1", "has lost"), ("0", "may have lost")):
-            if found := sorted(name for name, each in self.known.items() if each.certain == certain):
-                names = ["the server's own data" if each == NO_WORKSPACE else f"workspace {each}" for each in found]
-                more = [f"{len(names) - NAMES_MAX} more"] if names[NAMES_MAX:] else []
-                parts.append(f"{verb} changes of {join_names(names[:NAMES_MAX] + more)}")
-        noticed = iso(min(int(each.at_ms) for each in self.known.values()))
+            affected = sorted(name for name, loss in self.known.items() if loss.certain == certain)
+            names = ["the server's own data" if name == NO_WORKSPACE else f"workspace {name}" for name in affected]
+            if len(names) > NAMES_MAX:
+                names = [*names[:NAMES_MAX], f"{len(names) - NAMES_MAX} more"]
+            if names:
+                parts.append(f"{verb} changes of {join_names(names)}")
+        noticed = iso(min(int(loss.at_ms) for loss in self.known.values()))
         losses = ", and ".join(parts)
         return f"The store {losses} (noticed at {noticed}). Run `claudebench data loss` to see and accept it."
 
@@ -107,7 +112,10 @@ class ReviewLosses(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class LostTask(msgspec.Struct):
-    """`before` is its status before the loss. `now` is its status, `lost`, or the id of the task that replaces it."""
+    """A task affected by a loss.
+
+    `before` is its status before the loss. `now` is its current status, `lost`, or the id of its replacement.
+    """
 
     id: str
     text: str
@@ -117,7 +125,7 @@ class LostTask(msgspec.Struct):
 
 
 class WorkspaceLoss(msgspec.Struct):
-    """The changes after the position `after` are lost, or may be. `problem` is why `tasks` could not be read."""
+    """The loss in one workspace: its changes after position `after`. `problem` is why `tasks` could not be read."""
 
     workspace: str
     certain: bool
@@ -134,66 +142,85 @@ class LossReview(msgspec.Struct):
 
 
 class LostWork:
-    """The tasks that the lost events after a position created, ended or reopened. `requests` can be created again."""
+    """The tasks that were created, ended or reopened by the lost events after a log position."""
 
     def __init__(self, connection: Connection, workspace: str, after: str) -> None:
+        """Replay the lost events from the SQL record, and compare the result with the tasks that survived."""
+        self.tasks: dict[str, LostTask] = {}
+        self.requests: dict[str, TaskCreateRequest] = {}  # for the lost tasks that can be created again
+        self.new_ids: dict[str, str] = {}  # lost task -> its replacement
         events = EVENT_ROWS.c
         is_later = (events.workspace == workspace) & (tuple_(events.ms, events.seq) > parse_position(after))
         is_lost = events.lost & events.type.startswith("task.") & (events.type != "task.output")
-        is_new = (events.type == "task.created") & events.meta.contains(CAUSE)
+        is_replacement = (events.type == "task.created") & events.meta.contains(CAUSE)
         changes = defaultdict[str, TaskChange](TaskChange)
-        steps = set()
-        self.new_ids: dict[str, str] = {}
-        query = select(EVENT_ROWS).where(is_later, is_lost | is_new).order_by(events.ms, events.seq)
+        steps = set[tuple[str, str]]()  # for each lost event: its task, and its reason or else its type
+        query = select(EVENT_ROWS).where(is_later, is_lost | is_replacement).order_by(events.ms, events.seq)
         for row in connection.execute(query):
             event = decode_event(row.payload.encode())
             trace = TraceContext.decode(row.meta)
             if event.doc and trace.role == "operator" and trace.causation_id.startswith(CAUSE):
                 self.new_ids[trace.causation_id.removeprefix(CAUSE)] = row.subject
             if row.lost:
-                changes[row.subject].add(LogEntry(*row[1:-1]), event)
+                entry = LogEntry(*row[1:-1])  # all columns except `workspace` and `lost`
+                changes[row.subject].add(entry, event)
                 steps.add((row.subject, event.reason or row.type))
         numbers = select(cast(func.substr(events.subject, 3), BigInteger)).where(is_later, is_lost)
         query = select(TASKS.c.n, TASKS.c.text, TASKS.c.status).where(TASKS.c.workspace == workspace)
-        kept = {f"t-{row.n}": row for row in connection.execute(query.where(TASKS.c.n.in_(numbers)))}
-        self.tasks: dict[str, LostTask] = {}
-        self.requests: dict[str, TaskCreateRequest] = {}
+        survivors = {f"t-{row.n}": row for row in connection.execute(query.where(TASKS.c.n.in_(numbers)))}
         self.members = {id_: decode_spec(change.doc).member for id_, change in changes.items() if change.doc}
         for id_, change in changes.items():
-            before = "deleted" if change.deleted else change.state.status if change.state else ""
-            if id_ in kept and (before in ENDED or (id_, "task.reopened") in steps):
-                self.tasks[id_] = LostTask(id_, kept[id_].text, before, kept[id_].status, "")
-            elif id_ not in kept and (request := _to_request(change)):
+            before = _last_status(change)
+            if id_ in survivors:
+                if before in ENDED or (id_, "task.reopened") in steps:
+                    self.tasks[id_] = LostTask(id_, survivors[id_].text, before, survivors[id_].status, "")
+            elif request := _to_request(change):
                 self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"), "")
                 if (request.parent_id, "split") in steps:
                     self.tasks[id_].problem = f"it is a part of {request.parent_id}, whose split was lost, too"
                 elif before not in ENDED and id_ not in self.new_ids:
                     self.requests[id_] = request
 
-    def _present_id(self, id_: str) -> str:
-        return self._present_id(self.new_ids[id_]) if id_ in self.new_ids else id_  # a new task can be lost, too
+    def _current_id(self, id_: str) -> str:
+        """Return the id of a task's latest replacement, or its own id. A replacement can be lost, too."""
+        return self._current_id(self.new_ids[id_]) if id_ in self.new_ids else id_
 
-    def _links(self, id_: str) -> list[str]:
+    def _prerequisites(self, id_: str) -> list[str]:
+        """Return the tasks that must exist before this one is created: its dependencies and its parent."""
         request = self.requests[id_]
-        return [self._present_id(each) for each in (*request.depends_on, request.parent_id) if each]
+        return [self._current_id(other) for other in (*request.depends_on, request.parent_id) if other]
 
     async def recreate(self, origin: Origin, store: TaskStore) -> None:
         """Create each task after its dependencies and its parent. A task that is refused gets a `problem`."""
-        completed = {id_ for id_, each in self.tasks.items() if (each.before, each.now) == ("completed", "lost")}
-        order = TopologicalSorter({id_: self._links(id_) for id_ in self.requests}).static_order()
-        for id_ in filter(self.requests.__contains__, order):
+        # Lost tasks that were completed are not created again, so nothing may depend on them.
+        completed = {id_ for id_, task in self.tasks.items() if task.before == "completed" and task.now == "lost"}
+        order = TopologicalSorter({id_: self._prerequisites(id_) for id_ in self.requests}).static_order()
+        for id_ in order:
+            if id_ not in self.requests:
+                continue
             request = self.requests[id_]
             task = self.tasks[id_]
-            request.depends_on = [each for each in map(self._present_id, request.depends_on) if each not in completed]
-            parent = self._present_id(request.parent_id or "")
-            request.parent_id = None if parent in self.tasks and self.tasks[parent].now == "lost" else parent or None
+            dependencies = map(self._current_id, request.depends_on)
+            request.depends_on = [dependency for dependency in dependencies if dependency not in completed]
+            parent = self._current_id(request.parent_id or "")
+            is_parent_lost = parent in self.tasks and self.tasks[parent].now == "lost"
+            request.parent_id = parent if parent and not is_parent_lost else None
             meta = TraceContext(causation_id=CAUSE + id_, role="operator").encode()
-            once = replace(origin, meta=meta, idempotency=(CAUSE + id_, b"lost"))
+            idempotent_origin = replace(origin, meta=meta, idempotency=(CAUSE + id_, b"lost"))
             try:
-                new = task_to_create(request, member=self.members[id_])
-                task.now = self.new_ids[id_] = (await store.create(once, new)).result.id
+                created = await store.create(idempotent_origin, task_to_create(request, member=self.members[id_]))
             except (NotFound, LimitReached, InvalidParams, Conflict) as error:
                 task.problem = error.message
+            else:
+                task.now = created.result.id
+                self.new_ids[id_] = created.result.id
+
+
+def _last_status(change: TaskChange) -> str:
+    """Return the task's status after these changes, or '' if none of their events contains it."""
+    if change.deleted:
+        return "deleted"
+    return change.state.status if change.state else ""
 
 
 def _to_request(change: TaskChange) -> TaskCreateRequest | None:
@@ -229,14 +256,15 @@ async def review(  # noqa: PLR0917 - the services
     """List the losses of all workspaces with the tasks that the SQL record has, create these again, or accept."""
     await workspaces.refresh()
     await asyncio.gather(*map(losses.read, {NO_WORKSPACE, *workspaces.known(), *losses.known}))
-    seen = sorted(losses.known.items())
-    code = sha256(repr(seen).encode()).hexdigest()[:8]
-    if seen and request.accept not in {"", code}:
+    open_losses = sorted(losses.known.items())
+    # The code identifies these losses, so that the operator cannot accept one that happened after the review.
+    code = sha256(repr(open_losses).encode()).hexdigest()[:8]
+    if open_losses and request.accept not in {"", code}:
         raise Conflict("the losses are not those of this code; to see the present ones, run: claudebench data loss")
-    context.has_changed = bool(seen and (request.accept or request.recreate))  # an error can leave a part undone
+    context.has_changed = bool(open_losses and (request.accept or request.recreate))  # an error can leave a part undone
 
-    async def review_one(name: str, loss: OpenLoss) -> WorkspaceLoss:
-        found = WorkspaceLoss(name, loss.certain == "1", loss.start, [], "")
+    async def review_workspace(name: str, loss: OpenLoss) -> WorkspaceLoss:
+        result = WorkspaceLoss(name, loss.certain == "1", loss.start, [], "")
         origin = replace(context.origin(), workspace=name, idempotency=None)
         if request.accept:
             await losses.store.run(ACCEPT, name, *origin.script_arguments, " ".join(loss), confirm=True)
@@ -248,14 +276,14 @@ async def review(  # noqa: PLR0917 - the services
             try:
                 work = await record.read(name, lambda sql: LostWork(sql, name, loss.start), end, RECORD_WITHIN_MS)
             except ClaudeBenchError as error:
-                found.problem = error.message if record.projector else "this server keeps no SQL record"
-                return found
+                result.problem = error.message if record.projector else "this server keeps no SQL record"
+                return result
             if request.recreate:
                 await work.recreate(origin, tasks)
-            found.tasks = list(work.tasks.values())
-        return found
+            result.tasks = list(work.tasks.values())
+        return result
 
-    return LossReview(await asyncio.gather(*starmap(review_one, seen)), code)
+    return LossReview(await asyncio.gather(*starmap(review_workspace, open_losses)), code)
 
 
 COMMANDS = (review,)

@@ -59,7 +59,11 @@ After = Annotated[
 ]
 TimeoutMs = Annotated[int, Meta(ge=0, le=60_000, description="How long to wait for `after`, in milliseconds")]
 
-RESULT_MAX = METADATA_MAX = ARGUMENTS_MAX = 65_536  # bytes of JSON
+# In bytes of JSON.
+RESULT_MAX = 65_536
+METADATA_MAX = 65_536
+ARGUMENTS_MAX = 65_536
+
 DEFAULT_PRIORITY = 50
 QUEUE_MAX = 200_000  # pending tasks in a workspace
 DEFAULT_ATTEMPTS = 3
@@ -67,7 +71,9 @@ PARTS_MIN = 2
 PARTS_MAX = 20
 DELAY_MAX_MS = 366 * 86_400_000
 RETRY_DELAY_MAX_MS = 3_600_000
-TYPED_RETRY_DELAY_MS = 1_000  # a function often has one worker, which gets a failed task without a delay after 30 s
+# The default retry delay of a task with a type. A function often has only one worker, and without a delay that worker
+# would have to wait 30 s before it may claim a task that it has failed.
+TYPED_RETRY_DELAY_MS = 1_000
 
 
 # -- requests
@@ -118,7 +124,7 @@ class TaskCreateRequest(TaskRequest):
         Annotated[int, Meta(ge=100, le=DELAY_MAX_MS)] | None,
         Meta(
             description="Time limit of an attempt, in milliseconds. The worker ends the attempt; if it does not, the "
-            "server takes the task back 10 seconds later. Both count as a failed attempt"
+            "server releases the task 10 seconds later. Both count as a failed attempt"
         ),
     ] = None
 
@@ -140,15 +146,17 @@ class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 def check_order(tasks: list[NewTask], field: str) -> None:
     """Raise InvalidParams if a task waits for itself or for a later one."""
     for place, task in enumerate(tasks, 1):
-        if later := [each for each in task.after if each[0] == "#" and int(each[1:]) >= place]:
+        if later := [reference for reference in task.after if reference[0] == "#" and int(reference[1:]) >= place]:
             message = f"task #{place} can only wait for tasks before it in this call, not for {later[0]}"
             raise InvalidParams(message, errors=[{"path": f"{field}[{place - 1}].after", "message": message}])
 
 
 def check_parts(parts: list[NewTask]) -> list[NewTask]:
-    """Return the parts of a task, or raise InvalidParams. They wait for no other task, which could wait for theirs."""
+    """Return the parts of a split if they are valid, or raise InvalidParams."""
     check_order(parts, "parts")
-    if not PARTS_MIN <= len(parts) <= PARTS_MAX or any(each[0] != "#" for part in parts for each in part.after):
+    # An outside task could itself wait for the task that is split, which would be a cycle.
+    waits_for_outside_task = any(reference[0] != "#" for part in parts for reference in part.after)
+    if waits_for_outside_task or not PARTS_MIN <= len(parts) <= PARTS_MAX:
         message = f"send {PARTS_MIN} to {PARTS_MAX} `parts`, whose `after` names only other parts, such as #1"
         raise InvalidParams(message, errors=[{"path": "parts", "message": message}])
     return parts
@@ -237,7 +245,7 @@ class TaskListRequest(TaskRequest):
         ListedStatus | None,
         Meta(
             description="Only tasks with this status. Pending tasks are `blocked` while they wait for others, "
-            "`asking` while they wait for a person, and `reserved` until their instance claims them"
+            "`asking` while they wait for a user, and `reserved` until their instance claims them"
         ),
     ] = None
     assigned_to: Annotated[InstanceId | None, Meta(description="Only tasks assigned to this instance")] = None
@@ -382,7 +390,7 @@ class TaskProgress(msgspec.Struct):
 
 
 class TaskComment(msgspec.Struct):
-    """A comment of a person or of an agent session."""
+    """A comment by a user or an agent session."""
 
     text: str
     by: str
@@ -391,7 +399,7 @@ class TaskComment(msgspec.Struct):
 
 
 class TaskQuestion(TaskComment, kw_only=True):
-    """What a task waits for a person to answer."""
+    """A question that a user must answer before the task continues."""
 
     kind: QuestionKind
 
@@ -473,8 +481,8 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     traceparent: str | UnsetType = UNSET
 
     def comments_for(self, member: str) -> list[TaskComment]:
-        """Return the comments that an agent of this member receives."""
-        return [each for each in self.comments or () if each.guest in {UNSET, member or OWNER}]
+        """Return the comments that this member's agents receive. A guest's comment goes only to the guest's agents."""
+        return [comment for comment in self.comments or () if comment.guest in {UNSET, member or OWNER}]
 
 
 class TaskPage(msgspec.Struct, rename="camel"):
@@ -550,9 +558,13 @@ class UnservedTasks(msgspec.Struct, rename="camel"):
     @property
     def needs(self) -> str:
         """What an instance must have registered to get these tasks."""
-        names = [f"the type {self.type}"] if self.type else []
-        names += [f"roles {', '.join(self.requires)}"] if self.requires else []
-        names += [f"the member {self.member}"] if self.member else []
+        names = []
+        if self.type:
+            names.append(f"the type {self.type}")
+        if self.requires:
+            names.append(f"roles {', '.join(self.requires)}")
+        if self.member:
+            names.append(f"the member {self.member}")
         return " and ".join(names) or "any role"
 
 
@@ -560,7 +572,7 @@ class TaskBacklog(msgspec.Struct, rename="camel"):
     """The unfinished work of a workspace. `waitingMs` is the time since the oldest ready task became ready.
 
     `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each.
-    `asking` counts the pending tasks that wait for the answer of a person.
+    `asking` counts the pending tasks that wait for a user's answer.
     """
 
     pending: int

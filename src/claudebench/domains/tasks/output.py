@@ -42,7 +42,7 @@ REPORT = LuaScript(__package__, "report")
 OUTPUT = LuaScript(__package__, "output")
 SCRIPTS = (REPORT, OUTPUT)
 OUTPUT_BYTES_MAX = 65_536  # in one call; report.lua has the limit of a task
-UNFINISHED_MAX = 256  # characters
+UNFINISHED_MAX = 256  # characters of an unfinished line that the next event repeats, so a split secret is masked
 PAGE_EVENTS = 1_000
 PAGE_BYTES = 1_048_576
 
@@ -74,14 +74,20 @@ _encode = msgspec.json.Encoder().encode
 
 @dataclass(frozen=True, slots=True)
 class ReportStore:
+    """Stores the progress and the output that a task's holder reports."""
+
     connection: Connection
 
     async def report(self, origin: Origin, request: TaskReportRequest) -> Change[TaskReportResult]:
         text = check_size("output", request.output.encode(), OUTPUT_BYTES_MAX)
-        given = {name: value for name in ("progress", "message") if (value := getattr(request, name)) is not None}
-        progress = _encode(given) if given else b""
+        reported: dict[str, float | str] = {}
+        if request.progress is not None:
+            reported["progress"] = request.progress
+        if request.message is not None:
+            reported["message"] = request.message
+        progress = _encode(reported) if reported else b""
         output = _encode(TaskOutputWritten(request.output)) if text else b""
-        unfinished = request.output[-UNFINISHED_MAX:].rpartition("\n")[2]
+        _, _, unfinished = request.output[-UNFINISHED_MAX:].rpartition("\n")
         arguments = (request.number, *request.fence, progress, output, len(text), unfinished)
         (position,) = await self.connection.change(REPORT, origin, *arguments)
         return Change(position.decode(), TaskReportResult())
@@ -136,6 +142,8 @@ _decode_output = msgspec.json.Decoder(TaskOutputWritten).decode
 
 @dataclass(frozen=True, slots=True)
 class OutputStore:
+    """Reads a task's output from the event log."""
+
     connection: Connection
     log: EventLog
 
@@ -148,12 +156,14 @@ class OutputStore:
         after = max(after, range_.begin, key=parse_position)
         end = parse_position(range_.end)
         page = await self.log.page(workspace, after, PAGE_EVENTS, ("task.output",), f"t-{n}")
-        payloads = [bytes(each.payload) for each in page.events if parse_position(each.id) <= end]
+        payloads = [bytes(event.payload) for event in page.events if parse_position(event.id) <= end]
         has_more = page.has_more and parse_position(page.next) < end
-        return OutputPage(payloads, page.next if has_more else "", parse_position(after) < parse_position(page.trimmed))
+        is_trimmed = parse_position(after) < parse_position(page.trimmed)
+        return OutputPage(payloads, page.next if has_more else "", is_trimmed)
 
 
 def read_record(connection: Database, workspace: str, n: int, after: str, end: str) -> OutputPage:
+    """Return a page of the task's output from the SQL record, after the position `after` and up to `end`."""
     position = (HISTORY.c.ms, HISTORY.c.seq)
     query = (
         select(*position, EVENT_ROWS.c.payload)
@@ -187,7 +197,7 @@ async def output(
     else:
         page = await outputs.read_log(workspace, n, request.after, range_)
     pieces = list(map(_decode_output, page.payloads))
-    text = "".join(each.text for each in pieces)
+    text = "".join(piece.text for piece in pieces)
     before = pieces[0].before if pieces else ""
     return TaskOutput(
         text=await to_thread(mask_text, text, before) if before else text,  # a secret can begin on the previous page

@@ -53,6 +53,8 @@ JSON_COLUMNS = ("metadata", "doc", "result", "error", "arguments")
 
 
 class _TaskPatch(msgspec.Struct):
+    """The new values in a `task.updated` event. None means unchanged."""
+
     text: str | None = None
     metadata: dict[str, Raw] | None = None
     description: str | None = None
@@ -98,6 +100,8 @@ class _TaskEvent(msgspec.Struct, rename="camel"):
 
 
 class _TaskDoc(msgspec.Struct, rename="camel"):
+    """The fields of a `TaskSpec` that have their own SQL column."""
+
     text: str
     metadata: Raw = Raw(b"{}")
     type: str | None = None
@@ -122,17 +126,22 @@ class TaskChange(msgspec.Struct):
     position: StreamId = (0, 0)
 
     def add(self, entry: LogEntry, event: _TaskEvent) -> None:
+        """Fold the task's next event into this change."""
         self.position = entry.position
         self.deleted = entry.type == "task.deleted"
         if event.status:
             self.state = event
         if event.doc:
-            self.doc, self.description, self.arguments = event.doc, event.description, _decode_optional(event.arguments)
+            self.doc = event.doc
+            self.description = event.description
+            self.arguments = _decode_optional(event.arguments)
         if event.patch:
-            self.text = replace_nul(event.patch.text) if event.patch.text else self.text
+            if event.patch.text:
+                self.text = replace_nul(event.patch.text)
             if event.patch.description is not None:
                 self.description = replace_nul(event.patch.description)
-            self.labels = self.labels if event.patch.labels is None else event.patch.labels
+            if event.patch.labels is not None:
+                self.labels = event.patch.labels
             self.metadata |= event.patch.metadata or {}
         if entry.type in _OUTCOME_EVENTS:
             self.has_outcome = True
@@ -159,6 +168,7 @@ def _history_row(workspace: str, n: int, entry: LogEntry, event: _TaskEvent) -> 
 
 
 def _apply_changes(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> None:
+    """Write the changes of a batch, with one bulk statement for each kind of change."""
     created = []
     states = []
     outcomes = []
@@ -223,7 +233,7 @@ def _decode_optional(value: Raw | UnsetType) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class TaskProjection:
-    """The projection of tasks."""
+    """Keeps the SQL tables of tasks in step with the event log, and compares them with the store."""
 
     store: Store
     name: str = "tasks"
@@ -246,29 +256,37 @@ class TaskProjection:
         return connection.scalar(select(func.max(TASKS.c.n)).where(TASKS.c.workspace == workspace)) or 0
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
+        """Delete the rows that were written by events after the position `after`."""
+        ms, seq = after
         for table in (TASKS, HISTORY):
-            is_later = or_(table.c.ms > after[0], and_(table.c.ms == after[0], table.c.seq > after[1]))
+            is_later = or_(table.c.ms > ms, and_(table.c.ms == ms, table.c.seq > seq))
             connection.execute(delete(table).where(table.c.workspace == workspace, is_later))
 
     async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        """Delete the tasks that had ended by the position `upto`, unless the store still has them."""
+        upto_ms, _ = upto
         after = 0
         while rows := await database.read(partial(_read_created_upto, workspace=workspace, after=after, upto=upto)):
             after = rows[-1].n
-            if ended := [row.n for row in rows if row.ms <= upto[0] and (row.deleted or row.status in FINISHED)]:
+            if ended := [row.n for row in rows if row.ms <= upto_ms and (row.deleted or row.status in FINISHED)]:
                 chunk = await self.read_chunk(workspace, str(ended[0]))
-                after = min(after, int(chunk.next) - 1) if chunk.next else after
+                if chunk.next:  # tasks beyond the chunk are left for the next round
+                    after = min(after, int(chunk.next) - 1)
                 # The row with the highest number stays, so that a store that loses data does not use numbers again.
                 gone = [n for n in ended if n <= after and n < chunk.last and n not in chunk.rows]
                 await database.write(partial(_delete_tasks, workspace=workspace, numbers=gone))
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:
+        """Read a range of tasks from the store, beginning at task number `start`."""
         first = int(start or 1)
         position, last, following, *fields = await self.store.run(ROWS, workspace, first, TASKS_PER_READ)
+        # Each task is its number, followed by the first eight fields of a StoredTask.
         rows = {fields[i]: _stored_row(StoredTask(*fields[i + 1 : i + 9])) for i in range(0, len(fields), 9)}
         next_start = str(following) if following else None
         return ProjectionChunk(parse_position(position.decode()), rows, first=first, next=next_start, last=last)
 
     def write_chunk(self, connection: Connection, workspace: str, chunk: ProjectionChunk) -> None:
+        """Repair the SQL rows from a chunk. Unfinished tasks that the store no longer has are marked as deleted."""
         ms, seq = chunk.position
         rows = [{"workspace": workspace, "n": n, **row, "ms": ms, "seq": seq} for n, row in chunk.rows.items()]
         REPAIR_TASKS.run(connection, [tuple(row[column.name] for column in TASKS.columns) for row in rows])
@@ -282,6 +300,7 @@ class TaskProjection:
     def compare(
         self, connection: Connection, workspace: str, chunk: ProjectionChunk
     ) -> tuple[list[RecordDifference], bool]:
+        """Return the differences from the SQL rows, and whether rows were skipped for being newer than the chunk."""
         query = select(TASKS).where(*_in_chunk(workspace, chunk))
         recorded = {row["n"]: row for row in connection.execute(query).mappings()}
         changed = {n for n, row in recorded.items() if (row["ms"], row["seq"]) > chunk.position}
@@ -303,6 +322,7 @@ def _delete_tasks(connection: Connection, workspace: str, numbers: list[int]) ->
 
 
 def _in_chunk(workspace: str, chunk: ProjectionChunk) -> tuple[Any, ...]:
+    """Return the conditions that select the chunk's range of task numbers."""
     end = (TASKS.c.n < int(chunk.next),) if chunk.next else ()
     return (TASKS.c.workspace == workspace, TASKS.c.n >= chunk.first, *end)
 
@@ -343,6 +363,7 @@ def _stored_row(stored: StoredTask) -> dict[str, Any]:
 
 
 def _compare_row(n: int, stored: dict[str, Any] | None, recorded: Any) -> RecordDifference | None:
+    """Return how a task differs between the store and the SQL record, if it does. Either side can be None."""
     if stored is None:
         is_expected = recorded["deleted"] or recorded["status"] in FINISHED
         return None if is_expected else RecordDifference("task", f"t-{n}", None, {"status": recorded["status"]})

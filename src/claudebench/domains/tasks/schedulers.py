@@ -4,8 +4,8 @@
     centralized   the leader reserves tasks for the workers with the least load
     hybrid        the leader reserves tasks likewise, and workers without one pull
 
-The store is authoritative: the scripts `claim` and `place` read the strategy in force, so no server can act by a former
-one. Agent sessions pull under all three, since they work when their user wants it.
+The store is authoritative: the scripts `claim` and `place` read the current strategy, so no server can follow an
+outdated one. Agent sessions pull under all three, since they work when their user wants it.
 """
 
 from __future__ import annotations
@@ -68,7 +68,8 @@ class Reservations:
         names = " ".join(asking)
         while lease := await self.leadership.lead(workspace):
             arguments = (*self._origin(workspace), lease.owner, lease.term, names)
-            if not await self.connection.run(PLACE, workspace, *arguments):
+            has_more = await self.connection.run(PLACE, workspace, *arguments)
+            if not has_more:
                 return True
         return False
 
@@ -105,7 +106,7 @@ class DistributedScheduler:
 
 
 class CentralizedScheduler:
-    """The part of this server in the scheduling of one workspace. Workers get only tasks that are reserved for them.
+    """A scheduler in which the leader assigns all tasks of a workspace. Workers get only tasks reserved for them.
 
     Every server of the workspace runs this loop, but only the leader reserves tasks: when a task becomes ready, when a
     worker finds none, and at least every `RENEW_EVERY_S` seconds. Reservations move to workers that join; those of a
@@ -141,6 +142,7 @@ class CentralizedScheduler:
             await asyncio.wait((self._task,))
 
     def _handle_message(self, message: str) -> None:
+        """Wake the loop when a task becomes ready or a worker is idle. Ignore messages about reservations."""
         if message.startswith(INSTANCE):
             return
         if message.startswith(IDLE) and len(self._asking) < ASKING_MAX:
@@ -181,10 +183,10 @@ STRATEGIES = (CentralizedScheduler, DistributedScheduler, HybridScheduler)
 
 @dataclass(slots=True)
 class Schedulers:
-    """The reconcilers of this server, whose name is `process`, by workspace.
+    """Runs this server's schedulers, one for each workspace that needs one. `process` is the server's name.
 
-    With the default strategy, `distributed`, there is nothing to do, so a server takes part only in the others. The
-    sweep, which visits all workspaces with instances anyway, reports them.
+    The default strategy, `distributed`, needs no scheduler. The sweep visits all workspaces with instances anyway, and
+    reports the ones that use another strategy.
     """
 
     reservations: Reservations
@@ -202,7 +204,8 @@ class Schedulers:
         elif not task and is_needed and not self._is_stopping:
             # It outlives the request that starts it, so it does not run in its context.
             reconciling = self._reconcile(workspace)
-            task = self.running[workspace] = asyncio.create_task(reconciling, name="scheduler", context=Context())
+            task = asyncio.create_task(reconciling, name="scheduler", context=Context())
+            self.running[workspace] = task
             task.add_done_callback(partial(self._remove, workspace))
 
     async def run(self) -> None:
@@ -219,9 +222,10 @@ class Schedulers:
                 await asyncio.wait(tasks)
 
     async def _reconcile(self, workspace: str) -> None:
-        make = {strategy.pattern.value: partial(self._make, strategy, workspace) for strategy in STRATEGIES}
+        """Run whichever strategy the store names for the workspace, until cancelled."""
+        factories = {strategy.pattern.value: partial(self._make, strategy, workspace) for strategy in STRATEGIES}
         await Reconciler(
-            self.components, workspace, COMPONENT, self.process, make, resume_switchover=self.resume_switchover
+            self.components, workspace, COMPONENT, self.process, factories, resume_switchover=self.resume_switchover
         ).run()
 
     def _make(self, strategy: Callable[[Reservations, str], Strategy], workspace: str, _epoch: int) -> Strategy:
@@ -229,5 +233,7 @@ class Schedulers:
 
     def _remove(self, workspace: str, task: asyncio.Task[None]) -> None:
         del self.running[workspace]
-        if not task.cancelled() and (error := task.exception()):
+        if task.cancelled():
+            return
+        if error := task.exception():
             _log_failure("the scheduler of a workspace failed, and restarts", workspace=workspace, exc_info=error)

@@ -1,6 +1,6 @@
 """Finds ready tasks that nobody takes.
 
-Other faults are repaired where their state is, because its script can detect them without another call to the store:
+Other problems are handled by the script that owns their state, which detects them without another call to the store:
 dead instances, overdue votes and batches without a processor (`instances/scripts/sweep.lua`), consumers that stand
 still (`cursor_take.lua`), circuits that flap (`circuit_report.lua`), and a server that cannot write the record
 (`projector.py`). `docs/how-to/fleet.md` lists all of them.
@@ -53,7 +53,7 @@ class StalledQueues:
 
     connection: Connection
     given_ms: Callable[[], str] = str
-    _checked: dict[str, tuple[float, int]] = field(default_factory=dict)
+    _checked: dict[str, tuple[float, int]] = field(default_factory=dict)  # workspace -> last check, stalled tasks
 
     async def check(self, workspace: str, waiting_ms: int) -> int:
         """Return the number of tasks in stalled queues. The oldest ready task has waited for `waiting_ms`.

@@ -38,7 +38,9 @@ COMPLETE = LuaScript(__package__, "complete", is_frequent=True)
 FAIL = LuaScript(__package__, "fail")
 RELEASE = LuaScript(__package__, "release")
 UNASSIGN = LuaScript(__package__, "unassign")
-ASK, ANSWER, SPLIT = (LuaScript(__package__, name) for name in ("ask", "answer", "split"))
+ASK = LuaScript(__package__, "ask")
+ANSWER = LuaScript(__package__, "answer")
+SPLIT = LuaScript(__package__, "split")
 CANCEL = LuaScript(__package__, "cancel")
 DELETE = LuaScript(__package__, "delete")
 GET = LuaScript(__package__, "get")
@@ -60,8 +62,10 @@ NEEDED_BY_MAX = 100
 STATUSES = "pending in_progress completed failed cancelled"
 PRIORITY_STEP = 1 << 46  # the score of a task in a priority index is (100 - priority) * PRIORITY_STEP + n
 INDEXES = {"createdAt": "created", "updatedAt": "updated", "priority": "priority"}
+# The fields that the parts of a split inherit from their parent.
 INHERITED = ("type", "requires", "priority", "max_attempts", "timeout_ms", "retry_delay_ms", "retry_delay_max_ms")
 UPDATED_FIELDS = ("text", "priority", "description", "labels", "metadata")
+BACKLOG_TOTALS = 11  # the values in the reply of backlog.lua that precede the queues
 _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
 
@@ -119,14 +123,11 @@ class TaskChanges(msgspec.Struct, omit_defaults=True):
 
 
 class WaitingInstances(NamedTuple):
-    """`ready` has the number of ready tasks by their required roles. If `is_assigned` is set, the leader assigns them.
+    """The state of the instances that wait for a task, and of the queues that they could claim from."""
 
-    `instances` has the roles of each instance, and whether it is full.
-    """
-
-    ready: Counter[str]
-    is_assigned: bool
-    instances: list[tuple[str, bool]]
+    ready: Counter[str]  # the number of ready tasks in each queue
+    is_assigned: bool  # the leader assigns all tasks
+    instances: list[tuple[str, bool]]  # each instance's roles, and whether it has reached its capacity
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +145,7 @@ class TaskStore:
     priority_aging: int = 0
 
     def creation_arguments(self, task: TaskToCreate) -> tuple[Argument, ...]:
-        """Return the arguments `task queue_max aging_setting` of a script that creates a task."""
+        """Return the arguments `queue_max aging_setting task` of a script that creates a task."""
         return self.queue_max, self.priority_aging, _pack(task)
 
     async def create(self, origin: Origin, task: TaskToCreate) -> Change[model.Task]:
@@ -152,7 +153,7 @@ class TaskStore:
         position, n, row, traceparent = reply
         await self.connection.witness.reserve(origin.workspace, n)
         created = read_task(n, StoredTask(task.doc.encode(), row))
-        created.traceparent = traceparent.decode() or UNSET  # of a repeated call, that of the first one
+        created.traceparent = traceparent.decode() or UNSET  # a repeated call returns the first call's traceparent
         return Change(position.decode(), created)
 
     async def claim(
@@ -163,8 +164,9 @@ class TaskStore:
         Raises:
             Conflict: agents are halted, for the reason `halted`.
         """
-        numbers = " ".join([str(model.task_number(each)) for each in awaited]) if awaited else ""
+        numbers = " ".join([str(model.task_number(task_id)) for task_id in awaited]) if awaited else ""
         reply = await self.connection.change(CLAIM, origin, claims_max, lease_ms or "", halted, numbers)
+        position, deadline_ms = reply[:2]  # then seven values for each task
         rows = (reply[start : start + 7] for start in range(2, len(reply), 7))
         tasks = [
             read_task(n, StoredTask(doc, row, None, None, text, metadata, *details))
@@ -173,9 +175,9 @@ class TaskStore:
         if not tasks:
             return Change("", model.TaskClaimResult(claimed=False, tasks=[]))
         result = model.TaskClaimResult(
-            claimed=True, tasks=tasks, deadline=iso(reply[1]), task_id=tasks[0].id, task=tasks[0]
+            claimed=True, tasks=tasks, deadline=iso(deadline_ms), task_id=tasks[0].id, task=tasks[0]
         )
-        return Change(reply[0].decode(), result)
+        return Change(position.decode(), result)
 
     async def describe_waiting(self, workspace: str, given_ms: str, instances: Sequence[str]) -> WaitingInstances:
         """Keep waiting instances alive, and describe them and the ready tasks."""
@@ -215,19 +217,22 @@ class TaskStore:
         return _task_change(await self.connection.change(ASK, origin, n, *fence, _encode(text), kind))
 
     async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
-        task = model.task_number(request.id), "" if request.epoch is None else request.epoch
-        answer = by, _encode(request.text) if request.text else "", int(request.accept)
-        return _task_change(await self.connection.change(ANSWER, origin, *task, *answer))
+        n = model.task_number(request.id)
+        epoch = "" if request.epoch is None else request.epoch
+        text = _encode(request.text) if request.text else ""
+        return _task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, int(request.accept)))
 
     async def split(
         self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask], who: Identity = OWN_AGENT
     ) -> Change[model.Task]:
+        """Create the parts of task `n`, and release it until they are completed."""
         parent = await self.get(origin.workspace, n)
-        inherited = {name: value for name in INHERITED if (value := getattr(parent, name)) is not UNSET}
+        inherited = {name: getattr(parent, name) for name in INHERITED if getattr(parent, name) is not UNSET}
         member = parent.member or ""
-        member = member if who.may_change(member) else who.member
-        new = *pack_tasks(parts, member, parent_id=parent.id, **inherited), self.queue_max, self.priority_aging
-        reply = await self.connection.change(SPLIT, origin, n, *fence, *new)
+        if not who.may_change(member):
+            member = who.member  # text that one user wrote must not run on another user's machine
+        packed = pack_tasks(parts, member, parent_id=parent.id, **inherited)
+        reply = await self.connection.change(SPLIT, origin, n, *fence, *packed, self.queue_max, self.priority_aging)
         await self.connection.witness.reserve(origin.workspace)
         return _task_change(reply)
 
@@ -257,12 +262,13 @@ class TaskStore:
         *stored, children, waiting = await self.connection.run(GET, workspace, n)
         task = read_task(n, StoredTask(*stored))
         task.children = [f"t-{child.decode()}" for child in children] or UNSET
-        task.needed_by = [f"t-{each}" for each in sorted(map(int, waiting))[:NEEDED_BY_MAX]] or UNSET
+        task.needed_by = [f"t-{number}" for number in sorted(map(int, waiting))[:NEEDED_BY_MAX]] or UNSET
         return task
 
     async def list(self, workspace: str, request: model.TaskListRequest) -> model.TaskPage:
         query_hash = request.query_hash()
         total, exact, more, score, last, *fields = await self.connection.run(LIST, workspace, _pack(_query(request)))
+        # list.lua returns nine values for each task.
         rows = (fields[start : start + 9] for start in range(0, len(fields), 9))
         tasks = [
             read_task(int(n), StoredTask(*stored)._replace(progress=progress, waits_for=waits_for))
@@ -292,31 +298,34 @@ class TaskStore:
         return model.TaskCounts(*await self.connection.run(COUNTS, workspace))
 
     async def backlog(self, workspace: str, given_ms: str = "") -> model.TaskBacklog:
-        return (await self.measure(workspace, given_ms))[0]
+        backlog, _ = await self.measure(workspace, given_ms)
+        return backlog
 
     async def measure(self, workspace: str, given_ms: str = "") -> tuple[model.TaskBacklog, Sequence[TaskQueue]]:
         """Return the backlog of a workspace, and its queues."""
-        numbers = await self.connection.run(BACKLOG, workspace, given_ms)
-        queues = [
-            TaskQueue(sig.decode(), tasks, waiting_ms, bool(is_served))
-            for sig, tasks, waiting_ms, is_served in zip(*(numbers[11 + at :: 4] for at in range(4)), strict=True)
-        ]
-        fields = dict(zip(model.TaskBacklog.__struct_fields__, numbers[:11], strict=False))
-        return model.TaskBacklog(**fields, unserved=[_unserved(each) for each in queues if not each.is_served]), queues
+        reply = await self.connection.run(BACKLOG, workspace, given_ms)
+        totals = dict(zip(model.TaskBacklog.__struct_fields__, reply[:BACKLOG_TOTALS], strict=False))
+        rows = [reply[start : start + 4] for start in range(BACKLOG_TOTALS, len(reply), 4)]
+        queues = [TaskQueue(sig.decode(), tasks, age_ms, bool(is_served)) for sig, tasks, age_ms, is_served in rows]
+        unserved = [_unserved(queue) for queue in queues if not queue.is_served]
+        return model.TaskBacklog(**totals, unserved=unserved), queues
 
 
 async def apply_aging(tasks: TaskStore, workspaces: Workspaces) -> None:
-    """Apply the setting of this server to all workspaces. If servers differ, that of the last one to start applies."""
+    """Apply this server's priority aging to all workspaces. If servers differ, the last one to start wins."""
     await workspaces.refresh()
     for workspace in workspaces.known():
         await tasks.apply_aging(workspace)
 
 
 def _query(request: model.TaskListRequest) -> TaskListQuery:
+    """Translate a `task.list` request into the argument of list.lua."""
     order = INDEXES[request.order_by]
     status = request.status
     is_part_of_pending = status in {"blocked", "reserved"}  # without an index of its own
-    has_index = order == "created" and (request.assigned_to or request.label or request.parent_id)
+    # The indexes by holder, label and parent are in creation order, and contain tasks of every status.
+    uses_other_index = order == "created" and (request.assigned_to or request.label or request.parent_id)
+    needs_status_filter = (uses_other_index or is_part_of_pending) and status != "asking"
     query = TaskListQuery(
         statuses="pending" if is_part_of_pending or status == "asking" else status or STATUSES,
         order=order,
@@ -324,7 +333,7 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
         limit=request.limit,
         low="-inf",
         high="+inf",
-        status=status if (has_index or is_part_of_pending) and status != "asking" else None,
+        status=status if needs_status_filter else None,
         asking=status == "asking",
         owner=request.assigned_to or None,
         label=request.label or None,
@@ -337,7 +346,7 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
         _, query.cursor_score, query.cursor_n = request.cursor.split("-")
     highest = request.priority
     lowest = request.priority if request.priority_min is None else request.priority_min
-    if order == "priority":
+    if order == "priority":  # the range of priorities is a range of scores; "(" excludes the bound
         query.low = "-inf" if highest is None else str((100 - highest) * PRIORITY_STEP)
         query.high = "+inf" if lowest is None else f"({(101 - lowest) * PRIORITY_STEP}"
     elif lowest is not None:
@@ -347,11 +356,12 @@ def _query(request: model.TaskListRequest) -> TaskListQuery:
 
 
 def _changes(updates: model.TaskUpdates, *, is_person: bool) -> TaskChanges:
-    given = {name: value for name in UPDATED_FIELDS if (value := getattr(updates, name)) is not None}
+    """Translate the updates into the argument of update.lua."""
+    patch = {name: value for name in UPDATED_FIELDS if (value := getattr(updates, name)) is not None}
     if updates.metadata:
         check_size("metadata", _encode(updates.metadata), model.METADATA_MAX)
     return TaskChanges(
-        changed=_json({"changed": list(given), "patch": given})[1:-1],
+        changed=_json({"changed": list(patch), "patch": patch})[1:-1],  # without the braces
         is_person=is_person,
         status=updates.status,
         priority=updates.priority,
@@ -367,11 +377,13 @@ def _json(value: object) -> str:
 
 
 def _unserved(queue: TaskQueue) -> model.UnservedTasks:
+    """Describe a queue by the parts of its signature, which has the form `@type,role,role,~member`."""
     needs, _, member = queue.signature.partition("~")
-    names = list(filter(None, needs.split(",")))
-    types = [name[1:] for name in names if name[0] == "@"]
-    type_ = types[0] if types else UNSET
-    return model.UnservedTasks(names[len(types) :], queue.tasks, queue.waiting_ms, type_, member or UNSET)
+    roles = [name for name in needs.split(",") if name]
+    type_ = ""
+    if needs.startswith("@"):
+        type_ = roles.pop(0).removeprefix("@")
+    return model.UnservedTasks(roles, queue.tasks, queue.waiting_ms, type_ or UNSET, member or UNSET)
 
 
 def _task_change(reply: list[Any]) -> Change[model.Task]:

@@ -36,24 +36,21 @@ if TYPE_CHECKING:
 class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The part of a TaskState that most tasks do not need.
 
-    A task is delayed until `run_at_ms`. If `is_fixed` is set, a clock that is set back does not change this time. At
-    `limit_ms` the attempt in progress fails. `parent` is a task number. `is_counted`: see `core/ledger/task.lua`.
-    At `placed_ms` the scheduler reserved the task for a worker that has not started it. Its holder split it in
-    `split_epoch`. If it `is_asking`, its `result` is the question. Only scripts read `depth`, that of its splits.
+    The stored form can also have `depth`, the number of splits above the task. Only scripts read it.
     """
 
-    run_at_ms: int = 0
-    is_fixed: bool = False
-    limit_ms: int = 0
+    run_at_ms: int = 0  # the end of the task's delay
+    is_fixed: bool = False  # `run_at_ms` does not move when the clock is set back
+    limit_ms: int = 0  # when the current attempt times out
     timeout_ms: int = 0
     retry_delay_ms: int = 0
     retry_delay_max_ms: int = 0
-    parent: int = 0
+    parent: int = 0  # a task number
     labels: list[str] = []
-    is_counted: bool = False
-    placed_ms: int = 0
-    split_epoch: int = 0
-    is_asking: bool = False
+    is_counted: bool = False  # see `core/ledger/task.lua`
+    placed_ms: int = 0  # when the scheduler reserved the task for a worker that has not started it
+    split_epoch: int = 0  # the epoch in which its holder split the task
+    is_asking: bool = False  # the task waits for an answer, and its `result` is the question
 
 
 NO_OPTIONS = OptionalTaskState()
@@ -99,7 +96,7 @@ class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     retry_delay_max_ms: int = RETRY_DELAY_MAX_MS
     timeout_ms: int | None = None
     parent_id: str | None = None
-    labels: list[str] = []  # the first ones; OptionalTaskState has the present ones
+    labels: list[str] = []  # at creation; OptionalTaskState has the current labels
     member: str = ""
 
 
@@ -107,6 +104,8 @@ class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
 
 
 class StoredComment(msgspec.Struct):
+    """A comment or a question as it is stored. `at` is in Unix milliseconds."""
+
     at: int
     by: str
     text: str
@@ -146,6 +145,7 @@ class StoredTask(NamedTuple):
 
 
 def read_task(n: int, stored: StoredTask) -> Task:
+    """Decode a stored task, including the changes since its creation."""
     spec = decode_spec(stored.doc)
     state = decode_state(stored.row)
     task = make_task(n, spec, state)
@@ -209,7 +209,7 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
 
 
 def set_result(task: Task, stored: bytes) -> None:
-    """Add the stored result to a task. That of a pending task is its question."""
+    """Add the stored result to a task. A pending task stores its question in that field."""
     if task.status == "pending":
         task.question = read_question(stored)
     else:
@@ -223,7 +223,7 @@ def read_question(stored: bytes) -> TaskQuestion:
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
     comments = map(_decode_comment, reversed(newest_first))
-    return [TaskComment(each.text, each.by, iso(each.at), each.guest) for each in comments]
+    return [TaskComment(comment.text, comment.by, iso(comment.at), comment.guest) for comment in comments]
 
 
 def _read_progress(stored: bytes, epoch: int) -> TaskProgress | UnsetType:
@@ -246,14 +246,16 @@ def merge_metadata(metadata: Raw, changed: bytes) -> Raw:
 
 def signature(type_: str | None, requires: list[str], member: str = "") -> str:
     """Return the name of the queue for tasks with this type, roles and member, which `core/ledger/queue.lua` reads."""
-    return ",".join([*([f"@{type_}"] if type_ else []), *sorted(set(requires)), *([f"~{member}"] if member else [])])
+    type_part = [f"@{type_}"] if type_ else []
+    member_part = [f"~{member}"] if member else []
+    return ",".join([*type_part, *sorted(set(requires)), *member_part])
 
 
 class TaskToCreate(msgspec.Struct, omit_defaults=True):
     """The argument of a script that creates a task, as MessagePack. `doc` is a TaskSpec (JSON).
 
     Such a script includes the part `new_task`, and also gets QUEUE_MAX and the setting `priority_aging`. `details` has
-    the description and the arguments as JSON. `traceparent` repeats that of `doc` for the reply of the script.
+    the description and the arguments as JSON. `traceparent` is copied from `doc` for the script's reply.
     """
 
     doc: str
@@ -317,10 +319,10 @@ def task_to_create(
 def pack_tasks(tasks: Sequence[NewTask], member: str = "", **fields: Any) -> tuple[bytes, bytes]:
     """Return the arguments of `new_tasks` (core/ledger/new_task.lua). All tasks get `fields` of TaskCreateRequest."""
     created = []
-    places = []
-    for each in tasks:
-        task = task_to_create(TaskCreateRequest(text=each.text, **fields), member=member)
-        references = dict.fromkeys(each.after)
+    places = []  # for each task, the positions of its dependencies in this list
+    for new_task in tasks:
+        task = task_to_create(TaskCreateRequest(text=new_task.text, **fields), member=member)
+        references = dict.fromkeys(new_task.after)
         task.depends_on = " ".join(name[2:] for name in references if name.startswith("t-"))
         created.append(task)
         places.append(" ".join(name[1:] for name in references if name.startswith("#")))
@@ -328,6 +330,7 @@ def pack_tasks(tasks: Sequence[NewTask], member: str = "", **fields: Any) -> tup
 
 
 def _details(request: TaskCreateRequest) -> dict[str, str]:
+    """Return the description and the arguments as JSON, without empty ones."""
     details = {}
     if request.description:
         details["description"] = _encode(request.description).decode()

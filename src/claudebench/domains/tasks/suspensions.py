@@ -1,4 +1,4 @@
-"""A task waits without a worker: for a person (`task.ask`, `task.answer`), or for its parts (`task.split`)."""
+"""A task waits without a worker: for a user (`task.ask`, `task.answer`), or for its parts (`task.split`)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from claudebench.guard.secrets.redaction import masked
 
 
 class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
-    question: Annotated[model.Message, Meta(description="What the person reads")]
+    question: Annotated[model.Message, Meta(description="What the user reads")]
     kind: model.QuestionKind = "question"
 
 
@@ -30,7 +30,7 @@ class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
 
 @handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+    """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
     origin = context.origin(request.instance_id or "")
     question = masked(request.question)
     return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
@@ -39,7 +39,8 @@ async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> mo
 @handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")
 async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
-    request.text = request.text and masked(request.text)
+    if request.text:
+        request.text = masked(request.text)
     return context.record_change(await tasks.answer(context.origin(), request, context.identity.name_author("")))
 
 
@@ -48,9 +49,10 @@ async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -
     """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
 
     The parts have the type, roles, priority and limits of the task. They can be split, but their parts cannot.
-    They belong to its person, unless another person holds it: their text must not run on the machine of the first.
+    They belong to the task's user. If another user's worker splits the task, they belong to that user instead, because
+    text that one user wrote must not run on another user's machine.
     """
-    parts = [replace(each, text=masked(each.text)) for each in model.check_parts(request.parts)]
+    parts = [replace(part, text=masked(part.text)) for part in model.check_parts(request.parts)]
     origin = context.origin(request.instance_id or "")
     return context.record_change(await tasks.split(origin, request.number, request.fence, parts, context.identity))
 

@@ -78,14 +78,17 @@ _IF_NEWER = "WHERE tasks.workspace = v.workspace AND tasks.n = v.n AND (tasks.ms
 
 
 def _set(names: Iterable[str], source: str) -> str:
+    """Return the SQL assignments that copy these columns from the table `source`."""
     return ", ".join(f"{name} = {source}.{name}" for name in names)
 
 
 def _columns(*names: str) -> list[Column[Any]]:
+    """Return the primary key columns, followed by the named ones."""
     return [TASKS.c[name] for name in ("workspace", "n", *names)]
 
 
 def _upsert(operator: str, columns: list[Column[Any]]) -> BulkStatement:
+    """Return an insert that replaces an existing row if `old position <operator> new position`."""
     values = _set((column.name for column in TASKS.columns if not column.primary_key), "excluded")
     return BulkStatement(
         "INSERT INTO tasks ({columns}) SELECT {columns} FROM {rows} WHERE true ON CONFLICT (workspace, n) "

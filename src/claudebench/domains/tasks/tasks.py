@@ -38,7 +38,7 @@ async def create(
 ) -> model.Task:
     """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
     task = task_to_create(request, context.metadata.correlation_id, context.traceparent, member=context.identity.member)
-    # A task with a type is a function call of a program, which can need many equal ones.
+    # Tasks with a type skip loop detection: they are function calls, and a program can need many equal ones.
     with loops.watch(context.caller, [] if request.type else [request]):
         if not (task.depends_on or task.delay_ms or task.run_at_ms):
             waiting.expect(context.workspace, task.sig)
@@ -82,12 +82,12 @@ async def list_(
 
 
 async def _search_masked(request: model.TaskListRequest, context: Context) -> model.TaskPage:
-    """Search one page of all tasks. A search of the store would let a viewer guess a secret letter by letter."""
+    """Search one page of tasks after masking secrets. A search in the store would reveal them letter by letter."""
     words = (request.text or "").lower().split()
-    others = replace(request, text=None, text_prefix=None)
-    page: model.TaskPage = await context.call("task.list", **to_builtins(others))
-    tasks = [each for each in await mask_copy(page.tasks) if each.text.startswith(request.text_prefix or "")]
-    page.tasks = [each for each in tasks if all(word == each.id or word in each.text.lower() for word in words)]
+    without_search = replace(request, text=None, text_prefix=None)
+    page: model.TaskPage = await context.call("task.list", **to_builtins(without_search))
+    tasks = [task for task in await mask_copy(page.tasks) if task.text.startswith(request.text_prefix or "")]
+    page.tasks = [task for task in tasks if all(word == task.id or word in task.text.lower() for word in words)]
     return replace(page, total_count=len(page.tasks), total_count_exact=not (page.has_more or request.cursor))
 
 
@@ -113,7 +113,7 @@ async def assign(request: model.TaskAssignRequest, context: Context, tasks: Task
 
 @handler("task.unassign", right="work", consistency=LINEARIZABLE)
 async def unassign(request: model.TaskUnassignRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
+    """Take a task from its holder. If a user does this, the holder cannot claim it again for 30 seconds."""
     n = model.task_number(request.id)
     is_person = context.identity.has_right("person")
     return context.record_change(await tasks.unassign(context.origin(), n, request.instance_id or "", denied=is_person))
@@ -141,15 +141,17 @@ async def claim(
     def attempt() -> Awaitable[Change[model.TaskClaimResult]]:
         halt = halts.find(context.workspace, context.identity.member)
         halted = halt.notice if halt else ""
-        now = replace(origin, given_ms=context.given_ms)
-        return tasks.claim(now, request.max_tasks, request.lease_ms, halted, request.awaited)
+        current_origin = replace(origin, given_ms=context.given_ms)
+        return tasks.claim(current_origin, request.max_tasks, request.lease_ms, halted, request.awaited)
 
     change = await attempt()
     if request.wait_ms and not change.result.claimed and not request.awaited:
         with context.begin_wait("a task"):
             change = await waiting.claim(attempt, context, request.instance_id, request.wait_ms / 1000)
-    if change.result.claimed and (span := current_span()):
-        span.add(claimed=True)
+    if change.result.claimed:
+        span = current_span()
+        if span:
+            span.add(claimed=True)
     return context.record_change(change)
 
 
@@ -195,7 +197,7 @@ async def update(request: model.TaskUpdateRequest, context: Context, tasks: Task
 
 @handler("task.retry", right="work", consistency=LINEARIZABLE)
 async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
+    """Reset a finished task to pending, and its attempts to 0. A dead letter needs a user's token, not an agent's."""
     n = model.task_number(request.id)
     is_person = context.identity.has_right("person")
     return context.record_change(await tasks.retry(context.origin(), n, request.epoch, is_person=is_person))

@@ -43,21 +43,22 @@ CHECK_EVERY_S = 1.0
 LINGER_S = 10.0  # a workspace stays subscribed for this long after its last waiting claim
 CLAIMS_MAX = 5_000  # waiting claims of a workspace on one server
 INSTANCES_MAX = 500  # in one call of the script
-INSTANCE = "instance "
-IDLE = "idle "  # a message for the scheduler
+# Prefixes of messages, followed by an instance id. Any other message names a queue that has a new task.
+INSTANCE = "instance "  # a task was reserved for this instance
+IDLE = "idle "  # this worker found no task; only the scheduler reads it
 
 
 @dataclass(eq=False, slots=True)
 class WaitingClaim:
-    """`number` is the order of arrival. `required` are the roles of the task for which the claim was woken."""
+    """A `task.claim` call that waits for a task."""
 
-    number: int
+    number: int  # the order of arrival
     instance: str
     group: RoleGroup
     woken: asyncio.Future[None]
-    required: str | None = None
+    required: str | None = None  # the roles of the task for which the claim was woken, until it tries
     is_over: bool = False
-    is_replaced: bool = False
+    is_replaced: bool = False  # the instance has sent a newer claim
 
     def wake(self) -> None:
         if not self.woken.done():
@@ -82,14 +83,16 @@ class RoleGroup:
     missed: int = 0
 
     def covers(self, required: str) -> bool:
-        """Like `covers` in `queue.lua`. Task types begin with `@`; an instance with types gets only tasks of these."""
+        """Return whether these instances can claim from the queue `required`, like `covers` in `queue.lua`."""
         needs, _, member = required.partition("~")
         has_roles = all(f",{role}," in self.roles for role in needs.split(",") if role)
         takes_from = f",~{member or OWNER}," in self.roles or f",~{EVERYBODY}," in self.roles
+        # Task types begin with `@`. An instance with types gets no task without a type.
         return has_roles and takes_from and ("@" in required) == ("@" in self.roles)
 
     @contextmanager
     def add_idle(self, claim: WaitingClaim) -> Iterator[None]:
+        """Make the claim available for waking while the block runs."""
         insort(self.idle, claim, key=attrgetter("number"))
         try:
             yield
@@ -100,10 +103,10 @@ class RoleGroup:
 
 @dataclass(eq=False, slots=True)
 class ClaimQueue:
-    """The waiting claims of a workspace, by instance. `subscribing` ends when messages arrive.
+    """The waiting claims of a workspace, by instance. `subscribing` ends once the subscription is active.
 
     `listener` receives all messages. If `is_assigned` is set, the leader assigns all tasks. `expected` is a message for
-    which a claim was woken in advance. It wakes no second one while this claim tries.
+    which a claim was woken in advance, so the message itself wakes no second claim.
     """
 
     workspace: str
@@ -119,6 +122,7 @@ class ClaimQueue:
         return self.groups.setdefault(roles, RoleGroup(roles))
 
     def handle_message(self, data: bytes) -> None:
+        """Wake the claim that a published message concerns."""
         message = data.decode()
         if self.listener:
             self.listener(message)
@@ -132,14 +136,16 @@ class ClaimQueue:
                 self.expected = None
             elif self.wake(message):
                 return
+            # No claim was woken. One that is trying right now may have missed the task, and must try again.
             for group in self.groups.values():
-                group.missed += group.covers(message)
+                if group.covers(message):
+                    group.missed += 1
 
     def wake(self, required: str, after: int = -1) -> bool:
         """Wake the first idle claim for a task with these required roles. `after` excludes claims up to this number."""
         groups = (group for group in self.groups.values() if group.covers(required))
-        firsts = (next((claim for claim in group.idle if claim.number > after), None) for group in groups)
-        first = min(filter(None, firsts), key=attrgetter("number"), default=None)
+        oldest_per_group = (next((claim for claim in group.idle if claim.number > after), None) for group in groups)
+        first = min(filter(None, oldest_per_group), key=attrgetter("number"), default=None)
         if first is None:
             return False
         first.group.idle.remove(first)
@@ -177,15 +183,15 @@ class WaitingClaims:
             ClaudeBenchError: an attempt failed.
         """
         queue = self._find_queue(context.workspace)
-        if former := queue.claims.pop(instance, None):
-            former.is_replaced = True
-            former.end()
+        if previous_claim := queue.claims.pop(instance, None):
+            previous_claim.is_replaced = True
+            previous_claim.end()
         if len(queue.claims) >= CLAIMS_MAX:
             message = "too many claims wait for a task; use fewer workers, or claim without waitMs"
             raise LimitReached(message, reason="waiting", limit=CLAIMS_MAX)
-        claim = queue.claims[instance] = WaitingClaim(
-            next(self._numbers), instance, queue.group(""), asyncio.get_running_loop().create_future()
-        )
+        woken = asyncio.get_running_loop().create_future()
+        claim = WaitingClaim(next(self._numbers), instance, queue.group(""), woken)
+        queue.claims[instance] = claim
         claim.is_over = self._is_stopping
         try:
             change = await self._repeat(attempt, context, queue, claim, monotonic() + wait_s)
@@ -201,9 +207,11 @@ class WaitingClaims:
         return change
 
     def expect(self, workspace: str, required: str) -> None:
-        """Wake a claim for a task that is being created. Its script follows that of the task, without a round trip."""
+        """Wake a claim for a task that is being created, so that its script runs right after the creation."""
         queue = self._queues.get(workspace)
-        if queue and queue.claims and queue.expected is None and not queue.is_assigned and queue.wake(required):
+        if not queue or not queue.claims or queue.is_assigned:
+            return
+        if queue.expected is None and queue.wake(required):
             queue.expected = required
 
     def listen(self, workspace: str, listener: Callable[[str], object] | None) -> None:
@@ -228,10 +236,13 @@ class WaitingClaims:
     async def _repeat(
         self, attempt: ClaimAttempt, context: Context, queue: ClaimQueue, claim: WaitingClaim, end_s: float
     ) -> Change[TaskClaimResult]:
+        """Alternate between trying to claim and waiting to be woken, until there is a task or the claim ends."""
         await asyncio.wait((queue.subscribing,), timeout=min(end_s - monotonic(), CHECK_EVERY_S))
         await self._update(queue, claim)
         while not claim.is_over and not context.is_closed:
-            missed, claim.required, claim.woken = claim.group.missed, None, asyncio.get_running_loop().create_future()
+            missed = claim.group.missed
+            claim.required = None
+            claim.woken = asyncio.get_running_loop().create_future()
             change = await attempt()
             queue.expected = None  # a refused or repeated `task.create` sends no message
             if change.result.claimed or monotonic() >= end_s:
@@ -239,7 +250,7 @@ class WaitingClaims:
             is_full = await self._update(queue, claim)
             if is_full:  # only commands of the instance itself can change that
                 await context.wait(claim.woken, min(end_s - monotonic(), CHECK_EVERY_S))
-            elif claim.group.missed == missed:
+            elif claim.group.missed == missed:  # otherwise a task arrived during the attempt, so try again at once
                 with claim.group.add_idle(claim):
                     await context.wait(claim.woken, end_s - monotonic())
         if claim.is_replaced:  # an empty reply would let two processes with the same id replace each other without end
@@ -254,23 +265,25 @@ class WaitingClaims:
 
         If there are ready tasks that it cannot claim although it has their roles, the next claims try to get them.
         """
-        found = await self._tasks.describe_waiting(queue.workspace, self._given_ms(), [claim.instance])
-        ((roles, is_full),) = found.instances
-        claim.group, queue.is_assigned = queue.group(roles), found.is_assigned
+        state = await self._tasks.describe_waiting(queue.workspace, self._given_ms(), [claim.instance])
+        ((roles, is_full),) = state.instances
+        claim.group = queue.group(roles)
+        queue.is_assigned = state.is_assigned
         if not queue.is_assigned:
-            for required in filter(claim.group.covers, found.ready):
+            for required in filter(claim.group.covers, state.ready):
                 queue.wake(required, after=claim.number)
         return is_full
 
     async def _check(self, queue: ClaimQueue) -> None:
+        """Keep the waiting instances alive, wake one claim for each ready task, and drop the queue if it is unused."""
         instances = list(queue.claims)
         ready = Counter[str]()
         for start in range(0, len(instances), INSTANCES_MAX):
             part = instances[start : start + INSTANCES_MAX]
-            found = await self._tasks.describe_waiting(queue.workspace, self._given_ms(), part)
-            ready = found.ready
-            queue.is_assigned = found.is_assigned
-            for instance, (roles, _) in zip(part, found.instances, strict=True):
+            state = await self._tasks.describe_waiting(queue.workspace, self._given_ms(), part)
+            ready = state.ready
+            queue.is_assigned = state.is_assigned
+            for instance, (roles, _) in zip(part, state.instances, strict=True):
                 claim = queue.claims.get(instance)
                 if claim and claim.group.roles != roles:  # it registered again, or is not registered any more
                     claim.wake()
@@ -283,15 +296,17 @@ class WaitingClaims:
             del self._queues[queue.workspace]
 
     def _find_queue(self, workspace: str) -> ClaimQueue:
+        """Return the workspace's queue. The first use creates it and subscribes to its messages."""
         queue = self._queues.get(workspace)
         if queue is None:
-            queue = self._queues[workspace] = ClaimQueue(workspace)
+            queue = ClaimQueue(workspace)
+            self._queues[workspace] = queue
             queue.subscribing = asyncio.create_task(self._subscribe(queue), name="subscribe to ready tasks")
         queue.used_s = monotonic()
         return queue
 
     async def _subscribe(self, queue: ClaimQueue) -> None:
-        with suppress(Unavailable):  # it stays pending, and until then `run` wakes the claims
+        with suppress(Unavailable):  # the subscription stays pending, and meanwhile `run` wakes the claims
             await self._pubsub.subscribe(_channel(queue.workspace), queue.handle_message)
 
     async def _release(self, context: Context, instance: str, result: TaskClaimResult) -> None:

@@ -6,7 +6,8 @@
 -- ARGV  given_ms actor meta seen
 -- Returns {position}; '' if there is no loss. `seen` has the fields of an `OpenLoss`, separated by spaces.
 local loss = redis.call('HMGET', k_loss, 'atMs', 'certain', 'from', 'to', 'count')
-if not loss[1] then return {''} end
+local at_ms, certain, from, to = unpack(loss)
+if not at_ms then return {''} end
 if table.concat(loss, ' ') ~= seen then return refuse(CONFLICT, 'the store has lost more; run: claudebench data loss') end
 redis.call('DEL', k_loss)
-return {emit('loss.accepted', '-', cjson.encode({from = loss[3], to = loss[4], certain = loss[2] == '1'}))}
+return {emit('loss.accepted', '-', cjson.encode({from = from, to = to, certain = certain == '1'}))}

@@ -1,4 +1,4 @@
--- answer: ends the question of a task, which becomes ready, or completed if a person accepts that nothing changed.
+-- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
 --
 -- uses  presence sweep transitions ownership refuse event
 -- KEYS  task
@@ -24,7 +24,8 @@ if accept == '1' then
   return {emit('task.completed', 't-' .. t.n, payload), t.n, unpack(stored(n))}
 end
 drop_question(t)
-t.ready_ms, t.deny = now_ms, {}
+t.ready_ms = now_ms
+t.deny = {}
 add_ready(t)
 store_task(t)
 return {emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}'), t.n, unpack(stored(n))}

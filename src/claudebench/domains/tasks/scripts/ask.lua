@@ -1,4 +1,4 @@
--- ask: releases a task for its holder until a person answers. It uses no attempt. A repeated call changes nothing.
+-- ask: releases a task for its holder until a user answers. It uses no attempt. A repeated call changes nothing.
 --
 -- flags  allow-oom
 -- uses  presence sweep transitions ownership agent_sessions refuse event
@@ -7,7 +7,8 @@
 -- `text` is a JSON string. Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
-if t.options.is_asking and tonumber(epoch) == t.epoch - 1 then return {last_position(), t.n, unpack(stored(n))} end
+local is_repeated_call = t.options.is_asking and tonumber(epoch) == t.epoch - 1
+if is_repeated_call then return {last_position(), t.n, unpack(stored(n))} end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 

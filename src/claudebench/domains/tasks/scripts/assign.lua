@@ -6,7 +6,8 @@
 -- KEYS  reserved wake
 -- ARGV  given_ms actor meta n instance
 -- Returns {position, epoch, now_ms}.
-local t, limits = load_task(n), capabilities(instance)
+local t = load_task(n)
+local limits = capabilities(instance)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
 if not limits then return refuse(NOT_FOUND, 'there is no such instance', 'instanceId', instance) end

@@ -6,11 +6,15 @@
 -- Returns {pending, in progress, completed, failed, cancelled, dead letters, live instances, offline instances, blocked
 -- tasks, age of the oldest ready task in ms, tasks with a question, roles, tasks, age in ms, 1 if a live instance has
 -- the roles, ...}. The rest describes the queues.
--- Ages are those of the first task of QUEUES_CHECKED queues and of the OLDEST_CHECKED oldest
--- pending tasks. The oldest reservation by the scheduler counts as ready. Blocked tasks are those that wait for one of
--- the FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, and after
--- CHECKS_MAX comparisons, a queue counts as served.
-local QUEUES_CHECKED, OLDEST_CHECKED, FAILED_CHECKED, INSTANCES_CHECKED, CHECKS_MAX = 64, 50, 200, 200, 5000
+-- To stay fast, the script samples. It takes ages from the first task of QUEUES_CHECKED queues, the OLDEST_CHECKED
+-- oldest pending tasks, and the scheduler's oldest reservation. It counts the tasks that are blocked by the
+-- FAILED_CHECKED newest failed or cancelled tasks. With more than INSTANCES_CHECKED live instances, or after
+-- CHECKS_MAX comparisons, it assumes that a queue is served.
+local QUEUES_CHECKED = 64
+local OLDEST_CHECKED = 50
+local FAILED_CHECKED = 200
+local INSTANCES_CHECKED = 200
+local CHECKS_MAX = 5000
 local reply = {}
 for _, status in ipairs({'pending', 'in_progress', 'completed', 'failed', 'cancelled'}) do
   reply[#reply + 1] = redis.call('ZCARD', k_ls(status, 'created'))
@@ -23,7 +27,9 @@ for _, status in ipairs({'failed', 'cancelled'}) do
   end
 end
 
-local queues, ages, oldest_ms = redis.call('HGETALL', k_sigs), {}, 0
+local queues = redis.call('HGETALL', k_sigs)
+local ages = {}
+local oldest_ms = 0
 local function add_age(n)
   local t = load_task(n)
   if not t or not is_ready(t) then return end
@@ -38,7 +44,8 @@ for _, n in ipairs(redis.call('ZRANGE', k_placed, 0, 0)) do
   oldest_ms = math.max(oldest_ms, now_ms - load_task(n).ready_ms)
 end
 
-local instances, checks = {}, 0
+local instances = {}
+local checks = 0
 if queues[1] and live <= INSTANCES_CHECKED then
   for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf')) do
     instances[#instances + 1] = capabilities(i)
@@ -46,15 +53,17 @@ if queues[1] and live <= INSTANCES_CHECKED then
 end
 local function is_served(sig)
   checks = checks + #instances
-  for _, limits in ipairs(checks <= CHECKS_MAX and instances or {}) do
+  if live > INSTANCES_CHECKED or checks > CHECKS_MAX then return true end
+  for _, limits in ipairs(instances) do
     if covers(limits, sig) then return true end
   end
-  return live > INSTANCES_CHECKED or checks > CHECKS_MAX
+  return false
 end
-for _, value in ipairs({redis.call('ZCARD', k_dead), live, redis.call('ZCARD', k_offline), blocked, oldest_ms,
-    redis.call('ZCARD', k_asking)}) do
-  reply[#reply + 1] = value
-end
+
+local dead_letters = redis.call('ZCARD', k_dead)
+local offline = redis.call('ZCARD', k_offline)
+local asking = redis.call('ZCARD', k_asking)
+for _, value in ipairs({dead_letters, live, offline, blocked, oldest_ms, asking}) do reply[#reply + 1] = value end
 for at = 1, #queues, 2 do
   local sig = queues[at]
   for _, value in ipairs({sig, tonumber(queues[at + 1]), ages[sig] or 0, is_served(sig) and 1 or 0}) do

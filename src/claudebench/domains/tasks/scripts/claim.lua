@@ -8,7 +8,8 @@
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
 -- there was no task. It claims no further task when the reply has BYTES_MAX bytes. If agents are halted, `halted` is
 -- the reason. With the task numbers `awaited`, it claims only these and their dependencies, also beyond the capacity.
-local BYTES_MAX, HELD_MAX = 1048576, 1000
+local BYTES_MAX = 1048576
+local HELD_MAX = 1000
 local limits = capabilities(actor)
 if not limits then
   return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
@@ -26,13 +27,20 @@ end
 
 local deadline_ms = now_ms + limits.dead_after_ms -- as `presence` has just set it
 if lease_ms ~= '' then deadline_ms = math.min(deadline_ms, now_ms + lease_ms) end
-local reply, bytes, strategy = {'', deadline_ms}, 0, scheduler()
+local reply = {'', deadline_ms}
+local bytes = 0
+local strategy = scheduler()
+-- The leader assigns tasks only to workers. Agent sessions always pull.
 local is_assigned = strategy ~= 'distributed' and redis.call('EXISTS', k_session(actor)) == 0
 if is_assigned then redis.call('HDEL', k_inst(actor), 'slow') end
 for count = 1, tonumber(claims_max) do
-  local find = is_assigned and (count > 1 or strategy == 'centralized') and first_reserved or pick
-  if awaited ~= '' then find = first_awaited end
-  local t = bytes < BYTES_MAX and find(actor, limits)
+  local find_task = pick
+  if awaited ~= '' then
+    find_task = first_awaited
+  elseif is_assigned and (count > 1 or strategy == 'centralized') then
+    find_task = first_reserved
+  end
+  local t = bytes < BYTES_MAX and find_task(actor, limits)
   if not t and is_assigned and redis.call('EXISTS', k_sigs, k_placed) > 0 then
     redis.pcall('PUBLISH', k_wake, 'idle ' .. actor)
   end
@@ -42,7 +50,11 @@ for count = 1, tonumber(claims_max) do
   reply[1] = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
   local fields = redis.call('HMGET', k_task(t.n), 'doc', 'text', 'metadata', 'description', 'arguments')
   reply[#reply + 1] = t.n
-  for _, value in ipairs({row, unpack(fields)}) do reply[#reply + 1], bytes = value, bytes + #(value or '') end
+  for _, value in ipairs({row, unpack(fields)}) do
+    reply[#reply + 1] = value
+    bytes = bytes + #(value or '')
+  end
 end
+-- An empty reply is not stored for the idempotency key, so a waiting claim can try again with the same key.
 reply.is_repeatable = reply[1] == ''
 return reply

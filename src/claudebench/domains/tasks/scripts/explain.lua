@@ -13,36 +13,48 @@ local function describe_owner(reason)
   local holder = {reason = reason, instances = {t.owner}, since_ms = t.ready_ms,
     seen_ms = until_ms > now_ms and seen_ms or nil,
     until_ms = until_ms, is_placed = t.options.placed_ms ~= nil}
-  if t.lease_ms > 0 then holder.until_ms, holder.ending = t.lease_ms, 'lease' end
+  if t.lease_ms > 0 then
+    holder.until_ms = t.lease_ms
+    holder.ending = 'lease'
+  end
   local limit_ms = t.options.limit_ms
-  if limit_ms and not (holder.ending and t.lease_ms < limit_ms) then
-    holder.until_ms, holder.ending = limit_ms, 'time limit'
+  local lease_ends_first = limit_ms and holder.ending and t.lease_ms < limit_ms
+  if limit_ms and not lease_ends_first then
+    holder.until_ms = limit_ms
+    holder.ending = 'time limit'
   end
   return holder
 end
 
+-- Lists the open direct dependencies, and the indirect ones that block the task.
 local function describe_dependencies()
-  local open, reason = {}, 'dependencies'
-  for at, each in ipairs(with_dependencies(waits_for(n, unpack(redis.call('HMGET', k_task(n), 'row', 'deps'))))) do
-    local dependency = load_task(each)
+  local open = {}
+  local reason = 'dependencies'
+  local direct = waits_for(n, unpack(redis.call('HMGET', k_task(n), 'row', 'deps')))
+  for at, number in ipairs(with_dependencies(direct)) do
+    local dependency = load_task(number)
     local status = dependency and dependency.status or 'deleted'
     local is_blocking = blocks(status) or status == 'deleted'
+    local is_direct = at <= t.waiting
     if is_blocking then reason = 'blocked' end
-    if is_blocking or at <= t.waiting then open[#open + 1] = {each, status} end -- of indirect ones only the causes
+    if is_blocking or is_direct then open[#open + 1] = {number, status} end
   end
   return {reason = reason, dependencies = open}
 end
 
-local found
+local facts
 if finished(t) then
-  found = {reason = t.dead and 'dead_letter' or t.status, instances = {t.owner},
+  facts = {reason = t.dead and 'dead_letter' or t.status, instances = {t.owner},
     since_ms = t.finished_ms}
-elseif t.status == 'in_progress' then found = describe_owner('in_progress')
-elseif t.owner ~= '' then found = describe_owner('reserved')
-elseif t.options.is_asking then found = {reason = 'asking', question = redis.call('HGET', k_task(n), 'result')}
-elseif t.waiting > 0 then found = describe_dependencies()
-elseif t.options.run_at_ms then found = {reason = 'delayed', until_ms = t.options.run_at_ms}
-else found = explain_ready(t) end
-found.status, found.now_ms, found.required, found.attempts = t.status, now_ms, needs_in(t.sig), t.attempts
-found.member = member_in(t.sig)
-return cmsgpack.pack(found)
+elseif t.status == 'in_progress' then facts = describe_owner('in_progress')
+elseif t.owner ~= '' then facts = describe_owner('reserved')
+elseif t.options.is_asking then facts = {reason = 'asking', question = redis.call('HGET', k_task(n), 'result')}
+elseif t.waiting > 0 then facts = describe_dependencies()
+elseif t.options.run_at_ms then facts = {reason = 'delayed', until_ms = t.options.run_at_ms}
+else facts = explain_ready(t) end
+facts.status = t.status
+facts.now_ms = now_ms
+facts.required = needs_in(t.sig)
+facts.attempts = t.attempts
+facts.member = member_in(t.sig)
+return cmsgpack.pack(facts)

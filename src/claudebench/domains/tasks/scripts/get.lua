@@ -7,12 +7,19 @@
 -- to CHILDREN_MAX children, the tasks that wait for this one}; fails with NOT_FOUND and the reason `unknown` or `gone`,
 -- with the status of a task that was completed.
 local CHILDREN_MAX = 100
+local DOC = 1
+local ROW = 2
+local DEPENDENCIES = 9
+local COMMENTS = 11
+local CHILDREN = 12
+local DEPENDENTS = 13
 local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata', 'description',
   'arguments', 'deps', 'progress')
-if fields[1] then
-  fields[9], fields[11] = waits_for(n, fields[2], fields[9]), redis.call('LRANGE', k_comments(n), 0, -1)
-  fields[12] = redis.call('ZRANGE', k_children(n), 0, CHILDREN_MAX - 1)
-  fields[13] = redis.call('SUNION', k_waits(n), k_stuck(n))
+if fields[DOC] then
+  fields[DEPENDENCIES] = waits_for(n, fields[ROW], fields[DEPENDENCIES])
+  fields[COMMENTS] = redis.call('LRANGE', k_comments(n), 0, -1)
+  fields[CHILDREN] = redis.call('ZRANGE', k_children(n), 0, CHILDREN_MAX - 1)
+  fields[DEPENDENTS] = redis.call('SUNION', k_waits(n), k_stuck(n))
   return fields
 end
 if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then

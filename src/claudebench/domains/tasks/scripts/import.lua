@@ -4,28 +4,53 @@
 -- KEYS  meta imported
 -- ARGV  given_ms actor meta items queue_max aging_setting
 -- `items` is a MessagePack list of {key, `TaskToCreate`, dependencies}. A dependency is a place in this list, or the
--- number of a task as text; they form no circle. Returns {position, {n, state}, ...}, see `ImportedItem`.
+-- number of a task as text; they form no cycle. Returns {position, {n, state}, ...}, see `ImportedItem`.
 local IMPORTED_MAX = 200000
-local rows, reply, tasks = cmsgpack.unpack(items), {}, {}
-local last = tonumber(redis.call('HGET', k_meta, 'seq') or 0)
+local rows = cmsgpack.unpack(items)
+local reply = {}
+local tasks = {}
+local highest_existing = tonumber(redis.call('HGET', k_meta, 'seq') or 0)
+
+-- Find the items that are new, and the numbers that their tasks will get.
 for at, row in ipairs(rows) do
-  local n = tonumber(redis.call('HGET', k_imported, row[1]))
-  if not n then tasks[#tasks + 1], row[2].key, row[2].at = row[2], row[1], at end
-  reply[at] = n and {n, fate(n)} or {last + #tasks, 'new'}
+  local key, new, dependencies = unpack(row)
+  local n = tonumber(redis.call('HGET', k_imported, key))
+  if n then
+    reply[at] = {n, fate(n)}
+  else
+    new.key = key
+    new.at = at
+    new.listed_dependencies = dependencies
+    tasks[#tasks + 1] = new
+    reply[at] = {highest_existing + #tasks, 'new'}
+  end
 end
 if tasks[1] and redis.call('HLEN', k_imported) + #tasks > IMPORTED_MAX then
   return refuse(LIMIT, 'this workspace has imported too many tasks; use task.create', 'limit', IMPORTED_MAX)
 end
 local refusal = tasks[1] and refuse_tasks(tasks, queue_max)
 if refusal then return refusal end
+
+-- Resolve all dependencies before the first write, because a missing one refuses the whole list.
 for _, new in ipairs(tasks) do
   local numbers = {}
-  for _, each in ipairs(rows[new.at][3]) do
-    local other = reply[each] -- nil for the number of a task
-    local n = other and string.format('%d', other[1]) or each
-    local open = other and other[1] > last and {{n, 'pending'}} or open_dependencies(n)
-    if type(open[1]) == 'number' then return refuse(open[1], open[2], 'id', 't-' .. n, 'item', new.at) end
-    if not numbers[n] then numbers[#numbers + 1], numbers[n], new.open[#new.open + 1] = n, true, open[1] end
+  local seen = {}
+  for _, dependency in ipairs(new.listed_dependencies) do
+    local n = dependency
+    local is_new = false
+    if reply[dependency] then -- a position in the list, not a task number
+      local number = reply[dependency][1]
+      n = string.format('%d', number)
+      is_new = number > highest_existing
+    end
+    local open = is_new and {{n, 'pending'}} or open_dependencies(n)
+    local is_refusal = type(open[1]) == 'number' -- then it is {code, message}
+    if is_refusal then return refuse(open[1], open[2], 'id', 't-' .. n, 'item', new.at) end
+    if not seen[n] then
+      seen[n] = true
+      numbers[#numbers + 1] = n
+      new.open[#new.open + 1] = open[1]
+    end
   end
   new.depends_on = table.concat(numbers, ' ')
   local ids = table.concat(numbers, '","t-')

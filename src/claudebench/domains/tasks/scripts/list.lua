@@ -8,55 +8,75 @@
 -- `score` and the first `n` are those of the last entry that was read. It reads at most READS_MAX entries, so a
 -- filtered page can be short.
 
--- Reads the entries of several indexes in one order, by score and member.
--- Defines add_source(sources, index, q) -> the number of entries from q.low to q.high, and
--- next_entry(sources, descending) -> n, score, or nil at the end. Reading starts after the cursor of the query q.
+-- A page is a merge of several sorted sets, by score and then by member. A source is a reader of one of them: `first`
+-- and `last` are the ranks that it has not fetched yet, `chunk` has the fetched members and scores, and `at` is the
+-- position of the current member in `chunk`.
 local CHUNK = 50
+
+-- Fetches the next chunk of a source. Returns its first task number, or nil at the end.
 local function fetch(source, descending)
-  local from = descending and math.max(source.first, source.last - CHUNK + 1) or source.first
-  local to = descending and source.last or math.min(source.last, source.first + CHUNK - 1)
-  local chunk = from <= to and redis.call('ZRANGE', source.index, from, to, 'WITHSCORES') or {}
-  source.chunk, source.at = chunk, descending and #chunk - 1 or 1
-  if descending then source.last = from - 1 else source.first = to + 1 end
-  return chunk[source.at]
+  local from = source.first
+  local to = source.last
+  if descending then
+    from = math.max(from, to - CHUNK + 1)
+    source.last = from - 1
+  else
+    to = math.min(to, from + CHUNK - 1)
+    source.first = to + 1
+  end
+  source.chunk = from <= to and redis.call('ZRANGE', source.index, from, to, 'WITHSCORES') or {}
+  source.at = descending and #source.chunk - 1 or 1
+  return source.chunk[source.at]
 end
 
+-- Adds a source that starts after the cursor of the query q. Returns the number of entries from q.low to q.high.
 local function add_source(sources, index, q)
   local first = redis.call('ZCOUNT', index, '-inf', '(' .. q.low)
   local count = redis.call('ZCOUNT', index, q.low, q.high)
   local last = first + count - 1
-  local at = q.cursor_n and find_rank(index, q.cursor_score, q.cursor_n, not q.descending)
-  if at and q.descending then last = math.min(last, at - 1) elseif at then first = math.max(first, at) end
+  if q.cursor_n then
+    local cursor_rank = find_rank(index, q.cursor_score, q.cursor_n, not q.descending)
+    if q.descending then last = math.min(last, cursor_rank - 1) else first = math.max(first, cursor_rank) end
+  end
   local source = {index = index, first = first, last = last}
   if fetch(source, q.descending) then sources[#sources + 1] = source end
   return count
 end
 
+-- Returns the position in `sources` of the source whose current entry comes next.
 local function first_of(sources, descending)
-  local found, found_n, found_score = 1, nil, nil
+  local best_at = 1
+  local best_n = nil
+  local best_score = nil
   for at, source in ipairs(sources) do
-    local n, score = source.chunk[source.at], source.score or tonumber(source.chunk[source.at + 1])
+    local n = source.chunk[source.at]
+    local score = source.score or tonumber(source.chunk[source.at + 1])
     source.score = score
-    local is_lower = not found_n or score < found_score or (score == found_score and n < found_n)
-    if not found_n or is_lower ~= descending then found, found_n, found_score = at, n, score end
+    local is_lower = not best_n or score < best_score or (score == best_score and n < best_n)
+    if not best_n or is_lower ~= descending then
+      best_at = at
+      best_n = n
+      best_score = score
+    end
   end
-  return found
+  return best_at
 end
 
+-- Consumes the next entry of the merge. Returns its task number and score, or nil at the end.
 local function next_entry(sources, descending)
   local at = sources[2] and first_of(sources, descending) or 1
   local source = sources[at]
   if not source then return nil end
-  local n, score = source.chunk[source.at], source.chunk[source.at + 1]
-  source.at, source.score = source.at + (descending and -2 or 2), nil
+  local n = source.chunk[source.at]
+  local score = source.chunk[source.at + 1]
+  source.at = source.at + (descending and -2 or 2)
+  source.score = nil
   if not source.chunk[source.at] and not fetch(source, descending) then table.remove(sources, at) end
   return n, score
 end
 
--- Searches texts that are stored as JSON.
--- Defines has_words(n, text, words): whether each word is the id of task n or a part of its text; A to Z and a to z are
--- equal. `text` is a JSON string, `words` the inside of another one. Something can follow the string in `text`, so its
--- end is searched: the first quote that is not escaped.
+-- Returns whether each word is the id of task n or a part of its text, ignoring ASCII case. `words` is the inside of
+-- a JSON string. `text` begins with a JSON string, which ends at the first quote that is not escaped.
 local function has_words(n, text, words)
   local last = string.find(string.gsub(text, '\\.', '__'), '"', 2, true)
   text = string.lower(string.sub(text, 2, last - 1))
@@ -66,52 +86,89 @@ local function has_words(n, text, words)
   return true
 end
 
-local READS_MAX, PAGE_BYTES = 500, 1048576
-local q, indexes = cmsgpack.unpack(query), {}
+local READS_MAX = 500
+local PAGE_BYTES = 1048576
+local TEXT_OFFSET = #'{"text":' + 1 -- in `doc`
+-- Positions in a `TaskState`.
+local STATUS = 1
+local PRIORITY = 2
+local OWNER = 3
+local SIG = 7
+local OPEN_DEPENDENCIES = 16
+-- Positions in the reply.
+local TOTAL = 1
+local HAS_MORE = 3
+local LAST_SCORE = 4
+local LAST_N = 5
+
+-- A listed task must be in all `indexes`. They are in creation order, so for that order one of them is the source.
+local q = cmsgpack.unpack(query)
+local indexes = {}
 if q.parent then indexes[1] = k_children(q.parent) end
 if q.asking then indexes[#indexes + 1] = k_asking end
 if q.label then indexes[#indexes + 1] = k_labelled(q.label) end
 if q.owner then indexes[#indexes + 1] = k_own(q.owner) end
 local source = q.order == 'created' and table.remove(indexes, 1)
 local filtered = q.status or q.prefix or q.words or q.priority_min or q.type or indexes[1]
-local page, reads, bytes, sources = {0, filtered and 0 or 1, 0, '', ''}, 0, 0, {}
+local page = {0, filtered and 0 or 1, 0, '', ''}
+local reads = 0
+local listed = 0
+local bytes = 0
+local sources = {}
 
-local function open(index) page[1] = page[1] + add_source(sources, index, q) end
-if source then open(source)
-else for name in string.gmatch(q.statuses, '%S+') do open(k_ls(name, q.order)) end end
+local function open(index) page[TOTAL] = page[TOTAL] + add_source(sources, index, q) end
+if source then
+  open(source)
+else
+  for status in string.gmatch(q.statuses, '%S+') do open(k_ls(status, q.order)) end
+end
 
--- `r` is a `TaskState`: 1 status, 2 priority, 3 owner, 7 sig, 16 waiting.
-local function kind(r) return r[3] ~= '' and 'reserved' or (r[16] or 0) > 0 and 'blocked' end
-local function matches(n, fields)
+-- Returns whether a task has the status. 'reserved' and 'blocked' are kinds of 'pending'.
+local function has_status(state, status)
+  if state[STATUS] == status then return true end
+  if state[STATUS] ~= 'pending' then return false end
+  if state[OWNER] ~= '' then return status == 'reserved' end
+  return status == 'blocked' and (state[OPEN_DEPENDENCIES] or 0) > 0
+end
+
+-- Returns whether task n passes all filters of the query.
+local function matches(n, doc, row, changed_text)
   if not filtered then return true end
   for _, index in ipairs(indexes) do
     if not redis.call('ZSCORE', index, n) then return false end
   end
-  local r, text = cmsgpack.unpack(fields[2]), fields[5] or string.sub(fields[1], 9)
-  return (not q.status or r[1] == q.status or r[1] == 'pending' and kind(r) == q.status)
-    and (not q.type or string.match(r[7], '^@([^,]+)') == q.type)
-    and (not q.priority_min or r[2] >= q.priority_min and r[2] <= q.priority_max)
-    and (not q.prefix or string.sub(text, 1, #q.prefix) == q.prefix) and (not q.words or has_words(n, text, q.words))
+  local state = cmsgpack.unpack(row)
+  local text = changed_text or string.sub(doc, TEXT_OFFSET)
+  if q.status and not has_status(state, q.status) then return false end
+  if q.type and string.match(state[SIG], '^@([^,]+)') ~= q.type then return false end
+  if q.priority_min and (state[PRIORITY] < q.priority_min or state[PRIORITY] > q.priority_max) then return false end
+  if q.prefix and string.sub(text, 1, #q.prefix) ~= q.prefix then return false end
+  return not q.words or has_words(n, text, q.words)
 end
 
+-- Moves the cursor to task n, and adds the task to the page if it matches.
 local function read(n, score)
   local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata', 'progress', 'deps')
-  reads, page[4], page[5] = reads + 1, score, n
-  if not fields[1] or not matches(n, fields) then return end
+  local doc, row, _, _, changed_text, _, _, dependencies = unpack(fields)
+  reads = reads + 1
+  page[LAST_SCORE] = score
+  page[LAST_N] = n
+  if not doc or not matches(n, doc, row, changed_text) then return end
+  listed = listed + 1
   page[#page + 1] = n
-  for i = 1, 7 do
+  for i = 1, #fields - 1 do
     page[#page + 1] = fields[i]
-    bytes = bytes + (fields[i] and #fields[i] or 0)
+    bytes = bytes + #(fields[i] or '')
   end
-  page[#page + 1] = waits_for(n, fields[2], fields[8])
+  page[#page + 1] = waits_for(n, row, dependencies)
 end
 
-local function is_full() return (#page - 5) / 9 >= q.limit or reads >= READS_MAX or bytes > PAGE_BYTES end
+local function is_full() return listed >= q.limit or reads >= READS_MAX or bytes > PAGE_BYTES end
 
 local n, score = next_entry(sources, q.descending)
 while n do
   if is_full() then
-    page[3] = 1
+    page[HAS_MORE] = 1
     break
   end
   read(n, score)

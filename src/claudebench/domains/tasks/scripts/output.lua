@@ -8,8 +8,8 @@
 if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then
   return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown')
 end
-local fields, newest =
-  redis.call('HMGET', k_task(n), 'outputAfter', 'row'), redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
-local status = fields[2] and cmsgpack.unpack(fields[2])[1]
+local output_after, row = unpack(redis.call('HMGET', k_task(n), 'outputAfter', 'row'))
+local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
+local status = row and cmsgpack.unpack(row)[1]
 local is_open = status == 'pending' or status == 'in_progress'
-return {fields[1] or '', newest and newest[1] or '', is_open and 1 or 0}
+return {output_after or '', newest and newest[1] or '', is_open and 1 or 0}

@@ -10,5 +10,10 @@ local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
 
 if delay_ms ~= '0' then t.options.run_at_ms = now_ms + delay_ms end
-local position = counted == '1' and give_back(t, 'released') or release_or_fail(t, 'worker paused')
+local position
+if counted == '1' then
+  position = give_back(t, 'released')
+else
+  position = release_or_fail(t, 'worker paused')
+end
 return {position, t.n, unpack(stored(n))}

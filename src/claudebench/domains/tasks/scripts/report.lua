@@ -6,7 +6,8 @@
 -- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position
 -- before the first output. If subscribers do not read, the log cannot be trimmed. Output is refused before it fills the
 -- store. The next event repeats the `unfinished` last line, so that readers recognise a secret that is split.
-local OUTPUT_MAX, LARGE_MAX = 1048576, 536870912
+local OUTPUT_MAX = 1048576
+local LARGE_MAX = 536870912
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 local refusal = not_holder(t, instance, epoch)

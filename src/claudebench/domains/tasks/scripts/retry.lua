@@ -1,8 +1,8 @@
--- retry: resets a finished task to pending. Only a person can retry a dead letter.
+-- retry: resets a finished task to pending. Only a user can retry a dead letter.
 --
 -- uses  presence sweep task transitions refuse event
 -- ARGV  given_ms actor meta n epoch is_person
--- `epoch` is that of the end of the task, or ''.
+-- `epoch` is the epoch in which the task ended, or ''.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end

@@ -5,14 +5,19 @@
 -- Returns {position, highest task number, next number to read or 0, n, doc, row, result, error, text, metadata,
 -- description, arguments, ...}.
 local BYTES_MAX = 1048576
-local last, bytes, n = tonumber(redis.call('HGET', k_meta, 'seq') or 0), 0, tonumber(from)
+local last = tonumber(redis.call('HGET', k_meta, 'seq') or 0)
+local bytes = 0
+local n = tonumber(from)
 local newest = redis.call('XREVRANGE', k_ev, '+', '-', 'COUNT', 1)[1]
-local reply = {newest and newest[1] or redis.call('HGET', k_evmeta, 'trimmed') or '', last, 0}
-local function next_task() -- many numbers have no task: it was retired, or they were skipped after a loss
+local position = newest and newest[1] or redis.call('HGET', k_evmeta, 'trimmed')
+local reply = {position or '', last, 0}
+
+-- Returns the next number after n that has a task. Many have none: they were retired, or skipped after a loss.
+local function next_task()
   local lowest = last + 1
   for _, status in ipairs({'pending', 'in_progress', 'completed', 'failed', 'cancelled'}) do
-    local found = redis.call('ZRANGEBYSCORE', k_ls(status, 'created'), n + 1, '+inf', 'LIMIT', 0, 1)[1]
-    lowest = math.min(lowest, tonumber(found or lowest))
+    local following = redis.call('ZRANGEBYSCORE', k_ls(status, 'created'), n + 1, '+inf', 'LIMIT', 0, 1)[1]
+    lowest = math.min(lowest, tonumber(following or lowest))
   end
   return lowest
 end

@@ -10,7 +10,8 @@ local STEP = 500
 if redis.call('HGET', k_meta, 'aging') ~= points then redis.call('HSET', k_meta, 'aging', points, 'reorder', 1) end
 local first = redis.call('HGET', k_meta, 'reorder')
 if not first then return 0 end
-local numbers, last = {}, math.huge
+local numbers = {}
+local last = math.huge
 for _, status in ipairs({'pending', 'in_progress'}) do
   local chunk = redis.call('ZRANGEBYSCORE', k_ls(status, 'created'), first, '+inf', 'LIMIT', 0, STEP)
   if #chunk == STEP then last = math.min(last, tonumber(chunk[STEP])) end

@@ -6,7 +6,8 @@
 -- ARGV  given_ms actor meta n instance epoch tasks places queue_max aging_setting
 -- `tasks` and `places` are those of new_tasks (MessagePack).
 -- Returns {position, n, doc, row, result, error, text, metadata}.
-local t, parts = load_task(n), cmsgpack.unpack(tasks)
+local t = load_task(n)
+local parts = cmsgpack.unpack(tasks)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if epoch ~= '' and tonumber(epoch) == t.options.split_epoch then return {last_position(), t.n, unpack(stored(n))} end
 local refusal = not_holder(t, instance, epoch) or refuse_split(t) or refuse_tasks(parts, queue_max)
@@ -14,14 +15,16 @@ if refusal then return refusal end
 
 for _, part in ipairs(parts) do part.options.depth = (t.options.depth or 0) + 1 end
 local _, first = new_tasks(parts, cmsgpack.unpack(places), aging_setting)
-local dependencies, former = redis.call('HGET', k_task(n), 'deps') or '', t.owner
+local dependencies = redis.call('HGET', k_task(n), 'deps') or ''
+local last_holder = t.owner
 for part = first, first + #parts - 1 do
   dependencies = dependencies .. string.format(' %d', part)
   redis.call('SADD', k_waits(part), t.n)
 end
 redis.call('HSET', k_task(n), 'deps', dependencies)
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
-t.waiting, t.options.split_epoch = #parts, t.epoch
+t.waiting = #parts
+t.options.split_epoch = t.epoch
 free_task(t)
-local payload = '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"split"}'
+local payload = '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"split"}'
 return {emit('task.released', 't-' .. t.n, payload), t.n, unpack(stored(n))}

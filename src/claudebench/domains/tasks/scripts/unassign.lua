@@ -14,9 +14,9 @@ if holder ~= '' and holder ~= t.owner then
   return refuse(STALE, 'the task belongs to ' .. t.owner .. ' now', 'current', t.epoch)
 end
 
-local former = t.owner
+local last_holder = t.owner
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
-if denied == '1' then deny_for(t, former) end
+if denied == '1' then deny_for(t, last_holder) end
 free_task(t)
-local payload = '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"unassigned"}'
+local payload = '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"unassigned"}'
 return {emit('task.released', 't-' .. t.n, payload), t.n, unpack(stored(n))}

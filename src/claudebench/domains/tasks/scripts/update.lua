@@ -7,12 +7,14 @@
 -- ARGV  given_ms actor meta n instance epoch update
 -- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
-local METADATA_MAX, UNOWNED_LEASE_MS = 65536, 900000
+local METADATA_MAX = 65536
+local UNOWNED_LEASE_MS = 900000
 
 -- Returns all changed keys (MessagePack), or nil if none differs. They are stored beside `doc`, and merged on read.
 local function merge_metadata(t, metadata)
-  local kept = redis.call('HGET', k_task(t.n), 'metadata')
-  local all, differs = kept and cmsgpack.unpack(kept) or {}, false
+  local packed = redis.call('HGET', k_task(t.n), 'metadata')
+  local all = packed and cmsgpack.unpack(packed) or {}
+  local differs = false
   for key, value in pairs(metadata) do
     differs = differs or all[key] ~= value
     all[key] = value
@@ -20,10 +22,13 @@ local function merge_metadata(t, metadata)
   return differs and cmsgpack.pack(all) or nil
 end
 
+-- Removes the fields from `new` that already have the requested value.
 local function drop_unchanged(t, new)
   if new.text then
-    local kept, doc = unpack(redis.call('HMGET', k_task(t.n), 'text', 'doc'))
-    if kept == new.text or not kept and doc:sub(1, #new.text + 8) == '{"text":' .. new.text then new.text = nil end
+    local changed_text, doc = unpack(redis.call('HMGET', k_task(t.n), 'text', 'doc'))
+    local doc_start = '{"text":' .. new.text
+    local is_original_text = not changed_text and doc:sub(1, #doc_start) == doc_start
+    if is_original_text or changed_text == new.text then new.text = nil end
   end
   if new.description and new.description == (redis.call('HGET', k_task(t.n), 'description') or '""') then
     new.description = nil
@@ -48,24 +53,27 @@ local function apply(t, new)
   if new.labels then relabel(t, new.labels) end
   if new.priority then reprioritise(t, new.priority) end
   for _, name in ipairs({'description', 'text', 'metadata'}) do
-    if new[name] then fields[#fields + 1], fields[#fields + 2] = name, new[name] end
+    if new[name] then
+      fields[#fields + 1] = name
+      fields[#fields + 1] = new[name]
+    end
   end
   store_task(t, unpack(fields))
 end
 
--- Another person can start a task for an instance, and while they hold it, end it and record how its change lands.
--- They write nothing that a worker of the task's own person would run.
+-- Returns whether a user may make this update to another user's task. They can start it for an instance, and while
+-- they hold it, end it and record how its change lands. They write nothing that the task's user would run.
 local function is_open_to_others(t, new, caller)
   if new.text or new.description or new.priority or new.labels then return false end
   for key in pairs(new.metadata or {}) do
-    if not holds(t) or key ~= 'change' and key ~= 'worktree' and key ~= 'parts:' .. calling_member() then
-      return false
-    end
+    local is_landing_key = key == 'change' or key == 'worktree' or key == 'parts:' .. calling_member()
+    if not holds(t) or not is_landing_key then return false end
   end
-  return holds(t) or new.status == 'in_progress' and caller ~= ''
+  return holds(t) or (new.status == 'in_progress' and caller ~= '')
 end
 
-local t, new = load_task(n), cmsgpack.unpack(update)
+local t = load_task(n)
+local new = cmsgpack.unpack(update)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
 local caller = instance ~= '' and instance or actor
@@ -76,15 +84,21 @@ if new.metadata and #new.metadata > METADATA_MAX then
 end
 local status = new.status
 local changes_status = status and status ~= t.status
-local starts = status == 'in_progress' and (changes_status or caller ~= '' and caller ~= t.owner)
-local finishes = (status == 'completed' or status == 'failed')
-  and (changes_status or instance ~= '' and instance ~= t.owner)
+local reopens = changes_status and status == 'pending'
+-- If the task has the status already, a caller other than its holder is still checked.
+local starts = status == 'in_progress' and (changes_status or (caller ~= '' and caller ~= t.owner))
+local is_end_status = status == 'completed' or status == 'failed'
+local finishes = is_end_status and (changes_status or (instance ~= '' and instance ~= t.owner))
 local refusal
-if changes_status and status == 'pending' then
-  refusal = not finished(t) and refuse(CONFLICT, 'the task is in progress; release or unassign it', 'status', t.status)
-    or refuse_reopen(t, new.is_person)
-elseif starts then refusal = may_begin(t, caller)
-elseif finishes then refusal = may_end(t, instance, epoch, status) end
+if reopens and not finished(t) then
+  refusal = refuse(CONFLICT, 'the task is in progress; release or unassign it', 'status', t.status)
+elseif reopens then
+  refusal = refuse_reopen(t, new.is_person)
+elseif starts then
+  refusal = may_begin(t, caller)
+elseif finishes then
+  refusal = may_end(t, instance, epoch, status)
+end
 if refusal then return refusal end
 
 local position
@@ -93,7 +107,7 @@ if new.text or new.priority or new.metadata or new.description or new.labels the
   apply(t, new)
   position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. new.changed .. '}')
 end
-if changes_status and status == 'pending' then
+if reopens then
   reopen(t)
   position = emit('task.reopened', 't-' .. t.n, '{' .. task_members(t) .. '}')
 elseif changes_status and status == 'in_progress' then
@@ -102,10 +116,15 @@ elseif changes_status and status == 'in_progress' then
   position = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
 elseif changes_status then
   withdraw(t, instance)
-  local completed = status == 'completed'
-  finish(t, status, completed and 'result' or 'error', completed and '' or '"failed"')
-  position = emit(completed and 'task.completed' or 'task.failed', 't-' .. t.n,
-    '{' .. task_members(t) .. ',"fenced":' .. (epoch ~= '' and 'true' or 'false')
-    .. (completed and ',"result":null,"resultGiven":false}' or ',"error":"failed"}'))
+  local outcome = ',"fenced":' .. tostring(epoch ~= '')
+  if status == 'completed' then
+    finish(t, status, 'result', '')
+    outcome = outcome .. ',"result":null,"resultGiven":false'
+    position = emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
+  else
+    finish(t, status, 'error', '"failed"')
+    outcome = outcome .. ',"error":"failed"'
+    position = emit('task.failed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
+  end
 end
 return {position or last_position(), t.n, unpack(stored(n))}

@@ -10,7 +10,8 @@
 local ALIVE_MS = 3000
 local queues = redis.call('HGETALL', k_sigs)
 for _, n in ipairs(redis.call('ZRANGEBYSCORE', k_placed, '-inf', now_ms - IGNORED_MS, 'LIMIT', 0, PLACED_CHECKED)) do
-  queues[#queues + 1], queues[#queues + 2] = load_task(n).sig, '1'
+  queues[#queues + 1] = load_task(n).sig
+  queues[#queues + 1] = '1'
 end
 local reply = {queues, scheduler()}
 for at = 2, #ARGV do
@@ -19,6 +20,8 @@ for at = 2, #ARGV do
   if limits and redis.call('EXISTS', k_held(i)) == 0 then
     redis.call('ZADD', k_alive, 'XX', 'GT', now_ms + ALIVE_MS, i)
   end
-  reply[#reply + 1], reply[#reply + 2] = limits and limits.roles or '', limits and not has_room(i, limits) and 1 or 0
+  local is_full = limits and not has_room(i, limits)
+  reply[#reply + 1] = limits and limits.roles or ''
+  reply[#reply + 1] = is_full and 1 or 0
 end
 return reply

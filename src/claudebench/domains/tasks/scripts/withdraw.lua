@@ -9,9 +9,9 @@ local TASKS_MAX = 100
 if scheduler() ~= 'distributed' then return 0 end
 for _, n in ipairs(redis.call('ZRANGE', k_placed, 0, TASKS_MAX - 1)) do
   local t = load_task(n)
-  local former = t.owner
+  local last_holder = t.owner
   withdraw(t, '')
   emit('task.released', 't-' .. n,
-    '{' .. task_members(t) .. ',"from":"' .. former .. '","reason":"scheduler switched"}')
+    '{' .. task_members(t) .. ',"from":"' .. last_holder .. '","reason":"scheduler switched"}')
 end
 return redis.call('ZCARD', k_placed)

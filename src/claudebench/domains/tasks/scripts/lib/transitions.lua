@@ -2,27 +2,27 @@
 -- uses  task queue refuse dependencies
 -- KEYS  task own dead done finished comments waits stuck ls labelled children asking
 
--- Checks whether the caller holds a task and can complete, fail, release, renew or update it.
--- Defines not_holder(t, instance, epoch, status) -> error or nil, is_repeat(...) with these too, is_stale(t, epoch),
--- stale(t, message) -> error, and may_end(t, instance, epoch, status) -> error or nil. may_end also lets callers
--- without an instance id end a pending task that has no owner. `instance` and `epoch` are '' if the caller did not send
--- them. In that case a task that was ever released is rejected, because it may have another holder now. Every caller
--- can end a task in progress that has no owner. All this is only for the person of the task or of its holder, for whom
--- holds(t) is true, and for operators.
+-- In the checks below, `instance` and `epoch` are '' if the caller did not send them. `status` is the status that
+-- the caller wants to set, if any.
 local CHANGED_HANDS = 'the task has had another holder since this epoch'
 local function stale(t, message) return refuse(STALE, message, 'current', t.epoch) end
 local function is_stale(t, epoch) return epoch ~= '' and tonumber(epoch) ~= t.epoch end
 
+-- Returns whether the task is held by an instance of the calling member.
 local function holds(t) return t.owner ~= '' and not finished(t) and member_of(t.owner) == calling_member() end
 
+-- Returns whether this holder has already ended the task with this status.
 local function is_repeat(t, instance, epoch, status)
   return t.status == status and (instance ~= '' or epoch ~= '')
     and (instance == '' or instance == t.owner)
     and (epoch == '' or tonumber(epoch) == t.epoch)
 end
 
+-- Returns an error unless the caller may act as the task's holder: complete, fail, release, renew or update it.
+-- Only the task's user, the holder's user and operators may. A caller that sends neither `instance` nor `epoch` is
+-- refused if the task was ever released, because it may have another holder now.
 local function not_holder(t, instance, epoch, status)
-  local named = instance ~= '' or epoch ~= ''
+  local is_identified = instance ~= '' or epoch ~= ''
   if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
   if t.status == 'cancelled' then
     return refuse(CONFLICT, 'the task was cancelled; stop working on it', 'status', t.status, 'reason', 'cancelled')
@@ -30,22 +30,27 @@ local function not_holder(t, instance, epoch, status)
   if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
   if t.options.is_asking then return refuse_asking(t) end
   if t.owner == '' and t.status == 'in_progress' then return refuse_task(t) end
-  if t.owner == '' and named and t.was_released then return stale(t, 'the task was released; claim it again') end
+  if t.owner == '' and is_identified and t.was_released then
+    return stale(t, 'the task was released; claim it again')
+  end
   if t.owner == '' then return refuse(CONFLICT, 'the task has no holder; claim it first', 'status', t.status) end
   if instance ~= '' and instance ~= t.owner then return stale(t, 'the task belongs to ' .. t.owner) end
-  if not named and t.was_released then
+  if not is_identified and t.was_released then
     return stale(t, 'the task was released before, so instanceId or epoch is required')
   end
-  if not named and status == 'completed' and redis.call('HEXISTS', k_task(t.n), 'agent') == 1 then
+  if not is_identified and status == 'completed' and redis.call('HEXISTS', k_task(t.n), 'agent') == 1 then
     return refuse(CONFLICT, t.owner .. ' completes the task when its agent has ended; the agent calls finish_task')
   end
   if not holds(t) then return refuse_task(t) end
 end
 
+-- Returns an error unless the caller may complete or fail the task. Unlike not_holder, this also lets a caller
+-- without an instance id end a pending task that has no owner.
 local function may_end(t, instance, epoch, status)
   if t.status ~= 'pending' then return not_holder(t, instance, epoch, status) end
-  local unproven = instance == '' and epoch == '' or instance ~= '' and not t.was_released
-  if is_taken(t, instance) and unproven then
+  local is_anonymous = instance == '' and epoch == ''
+  local never_held_it = instance ~= '' and not t.was_released
+  if is_taken(t, instance) and (is_anonymous or never_held_it) then
     return refuse(CONFLICT, 'the task is reserved for ' .. t.owner, 'assignedTo', t.owner)
   end
   if is_taken(t, '') or instance ~= '' or t.options.is_asking then return not_holder(t, instance, epoch) end
@@ -54,24 +59,34 @@ local function may_end(t, instance, epoch, status)
   end
 end
 
--- Resets a finished task to pending.
--- Defines reopen(t, field, value, ...) -> packed row. A script must call refuse_reopen(t, is_person) -> error or nil
--- before.
+-- Returns an error if the task cannot be reopened. Only a user, not an agent, can reopen a dead letter.
 local function refuse_reopen(t, is_person)
   if not t.dead or is_person then return refuse_kind(t.sig) end
   local token = calling_member() == '' and 'the operator token' or "the member's own token, not that of their agents"
   return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
 end
 
+-- Resets a finished task to pending, and returns its packed row. Further arguments are fields and values to store.
+-- Call refuse_reopen first.
 local function reopen(t, ...)
   if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
   redis.call('ZREM', k_dead, t.n)
   redis.call('ZREM', k_finished, t.n)
   redis.call('SETBIT', k_done, t.n, 0)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
-  t.status, t.owner, t.epoch, t.attempts, t.finished_ms = 'pending', '', next_epoch(t), 0, 0
-  t.dead, t.was_released, t.ready_ms, t.deny = false, true, now_ms, {}
-  t.lost, t.releases, t.queued_ms, t.options.split_epoch = 0, 0, now_ms, nil
+  t.epoch = next_epoch(t)
+  t.status = 'pending'
+  t.owner = ''
+  t.attempts = 0
+  t.finished_ms = 0
+  t.dead = false
+  t.was_released = true
+  t.ready_ms = now_ms
+  t.deny = {}
+  t.lost = 0
+  t.releases = 0
+  t.queued_ms = now_ms
+  t.options.split_epoch = nil
   count_kind(t)
   add_ready(t)
   local row = store_task(t, ...)
@@ -79,12 +94,10 @@ local function reopen(t, ...)
   return row
 end
 
--- Deletes tasks that are neither held nor ready. Their events remain.
--- Defines forget(tasks), which removes all tasks from a key with one call. Their comments are deleted, too. Their
--- dependents stay in waits:n or stuck:n, and the bits of completed tasks in `done`.
-local function drop(gone, key, n)
-  gone[key] = gone[key] or {}
-  table.insert(gone[key], n)
+-- Notes that task n must be removed from the sorted set `key`.
+local function drop(removals, key, n)
+  removals[key] = removals[key] or {}
+  table.insert(removals[key], n)
 end
 
 local function remove_from_dependencies(t)
@@ -94,19 +107,23 @@ local function remove_from_dependencies(t)
   end
 end
 
+-- Deletes tasks that are neither held nor ready, and their comments, with one call for each index. Their events
+-- remain. Their dependents stay in waits:n or stuck:n, and completed tasks keep their bit in `done`.
 local function forget(tasks)
-  local gone, hashes = {}, {}
+  local removals = {}
+  local hashes = {}
   for at, t in ipairs(tasks) do
-    for _, order in ipairs({'created', 'priority', 'updated'}) do drop(gone, k_ls(t.status, order), t.n) end
-    if finished(t) then drop(gone, k_finished, t.n) else discount_kind(t) end
-    if t.options.is_asking then drop(gone, k_asking, t.n) end
-    if t.dead then drop(gone, k_dead, t.n) end
-    for _, label in ipairs(t.options.labels or {}) do drop(gone, k_labelled(label), t.n) end
-    if t.options.parent then drop(gone, k_children(t.options.parent), t.n) end
-    if t.owner ~= '' then drop(gone, k_own(t.owner), t.n) end
+    for _, order in ipairs({'created', 'priority', 'updated'}) do drop(removals, k_ls(t.status, order), t.n) end
+    if finished(t) then drop(removals, k_finished, t.n) else discount_kind(t) end
+    if t.options.is_asking then drop(removals, k_asking, t.n) end
+    if t.dead then drop(removals, k_dead, t.n) end
+    for _, label in ipairs(t.options.labels or {}) do drop(removals, k_labelled(label), t.n) end
+    if t.options.parent then drop(removals, k_children(t.options.parent), t.n) end
+    if t.owner ~= '' then drop(removals, k_own(t.owner), t.n) end
     if t.waiting > 0 then remove_from_dependencies(t) end
-    hashes[2 * at - 1], hashes[2 * at] = k_task(t.n), k_comments(t.n)
+    hashes[2 * at - 1] = k_task(t.n)
+    hashes[2 * at] = k_comments(t.n)
   end
-  for key, numbers in pairs(gone) do redis.call('ZREM', key, unpack(numbers)) end
+  for key, numbers in pairs(removals) do redis.call('ZREM', key, unpack(numbers)) end
   redis.call('UNLINK', unpack(hashes))
 end
