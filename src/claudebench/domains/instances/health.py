@@ -72,12 +72,13 @@ class HealthChecks:
         states: dict[str, list[str]] = {"ACTIVE": [], "SUSPECT": []}
         for id_, deadline, dead_after in zip(live[::3], live[1::3], live[2::3], strict=True):
             states[derive_state(int(float(deadline)), now_ms, int(dead_after))].append(id_.decode())
-        released = dict(zip(map(bytes.decode, failed[::2]), map(_task_ids, failed[1::2]), strict=True))
+        released = {id_.decode(): _task_ids(tasks) for id_, tasks in zip(failed[::2], failed[1::2], strict=True)}
         lost = {id_: tasks for id_, tasks in released.items() if tasks}
         return InstanceHealth(states["ACTIVE"], states["SUSPECT"], list(released), lost, overdue, unlisted)
 
 
 def _task_ids(released: bytes) -> list[str]:
+    """Split a stored list of quoted task ids, such as `"t-1" "t-2"`."""
     return released.decode().replace('"', "").split()
 
 

@@ -91,17 +91,13 @@ EVENTS = (
 
 @dataclass(frozen=True, slots=True)
 class SweepResult:
-    """`has_too_many_keys` means that the workspace deletes idempotency keys early.
-
-    `waiting_batch` is the id of a batch without a processor, or ''. `is_scheduled` means that servers must reserve
-    tasks for workers, or return such tasks to their queues.
-    """
+    """What a sweep found out about a workspace."""
 
     is_idle: bool  # it needs no further sweep for now
-    has_too_many_keys: bool
-    waiting_batch: str
-    is_scheduled: bool
-    has_loss: bool
+    has_too_many_keys: bool  # it deletes idempotency keys early
+    waiting_batch: str  # the id of a batch without a processor, or ''
+    is_scheduled: bool  # servers must reserve tasks for workers, or return reserved tasks to their queues
+    has_loss: bool  # the store has lost changes, and the operator has not accepted that
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +183,7 @@ async def register(
     if member and member_of(origin.actor) != member:  # an operator, whose worker would run the tasks of the owner
         raise Unauthorized(f"register {origin.actor} with the token of your agents, not with that of an operator")
     for name in sorted(set(request.from_members) - {OWNER, EVERYBODY}):
-        await members.find(name)
+        await members.find(name)  # raises for an unknown member
     workspaces.add(context.workspace)
     spec = model.InstanceSpec(
         roles=sorted(set(request.roles)),
@@ -228,7 +224,7 @@ async def heartbeat(
 async def set_pause(request: model.SetPauseRequest, context: Context, instances: InstanceStore) -> model.SetPauseResult:
     """Show that a worker is paused, for as long as it is alive. Without a reason, end its pause.
 
-    The worker itself stops claiming. Its next heartbeat shows that a person has ended the pause.
+    The worker itself stops claiming. Its next heartbeat shows that a user has ended the pause.
     """
     change = await instances.set_pause(context.origin(), request.instance_id, request.reason, claims=request.claims)
     return context.record_change(change)
@@ -239,11 +235,12 @@ async def list_(
     request: model.ListInstances, context: Context, instances: InstanceStore, members: Members
 ) -> model.Instances:
     """Return the registered instances, including those that went offline in the last 24 hours."""
-    found = await instances.list(context.workspace, context.given_ms, request.limit)
-    for each in found if members.by_name else ():
-        each.person = member_of(each.instance_id) or OWNER
-        each.machine = msgspec.json.decode(each.registration).get("machine", UNSET)
-    return model.Instances(found)
+    listed = await instances.list(context.workspace, context.given_ms, request.limit)
+    if members.by_name:  # a shared server
+        for instance in listed:
+            instance.person = member_of(instance.instance_id) or OWNER
+            instance.machine = msgspec.json.decode(instance.registration).get("machine", UNSET)
+    return model.Instances(listed)
 
 
 COMMANDS = (register, unregister, heartbeat, set_pause, list_)

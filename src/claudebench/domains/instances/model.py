@@ -50,7 +50,7 @@ class RegisterRequest(SystemRequest):
     ] = []
     from_members: Annotated[
         list[Annotated[str, Meta(max_length=64)]],
-        Meta(max_length=100, description="Other persons whose tasks it takes: members, `owner`, or `all`"),
+        Meta(max_length=100, description="Other users whose tasks it takes: members, `owner`, or `all`"),
     ] = []
     capacity: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of tasks to hold at once")] = 10
     dead_after_ms: Annotated[
@@ -110,8 +110,10 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
 
     @property
     def script_roles(self) -> str:
-        """The roles, types and persons as `core/ledger/queue.lua` reads them."""
-        names = [*self.roles, *(f"@{each}" for each in self.types), *(f"~{each}" for each in self.from_members)]
+        """The roles, types and members as `core/ledger/queue.lua` reads them: `,role,@type,~member,`."""
+        types = (f"@{type_}" for type_ in self.types)
+        members = (f"~{member}" for member in self.from_members)
+        names = [*self.roles, *types, *members]
         return f",{','.join(names)},"
 
     @property

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec import Raw
@@ -61,6 +61,19 @@ _APPLY = BulkStatement(_TEMPLATE + "< (excluded.ms, excluded.seq)", INSTANCES.co
 _REPAIR = BulkStatement(_TEMPLATE + "<= (excluded.ms, excluded.seq)", INSTANCES.columns)
 
 
+class _InstanceRecordRow(NamedTuple):
+    """A row of the table INSTANCES."""
+
+    workspace: str
+    id: str
+    state: str
+    incarnation: int
+    registration: str
+    changed_ms: int
+    ms: int
+    seq: int
+
+
 class _InstanceEvent(msgspec.Struct):
     incarnation: int = 0
     doc: Raw = Raw(b"")
@@ -71,30 +84,39 @@ _decode_event = msgspec.json.Decoder(_InstanceEvent).decode
 
 @dataclass(frozen=True, slots=True)
 class InstanceProjection:
+    """Keeps the SQL table of instances in step with the event log, and compares it with the store."""
+
     store: Store
     name: str = "instances"
 
     @staticmethod
     def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
-        rows: dict[str, tuple[Any, ...]] = {}
+        """Write the last state of each instance in a batch of events."""
+        rows: dict[str, _InstanceRecordRow] = {}
         for entry in events:
             if state := STATES.get(entry.type):
                 event = _decode_event(entry.payload)
                 id_ = entry.subject
-                incarnation, registration = rows[id_][3:5] if id_ in rows else (0, "")
-                incarnation = event.incarnation or incarnation
-                registration = decode_text(bytes(event.doc)) or registration
-                rows[id_] = (workspace, id_, state, incarnation, registration, entry.at_ms, *entry.position)
+                incarnation = event.incarnation
+                registration = decode_text(bytes(event.doc))
+                if id_ in rows:  # not every event has these two fields
+                    incarnation = incarnation or rows[id_].incarnation
+                    registration = registration or rows[id_].registration
+                rows[id_] = _InstanceRecordRow(
+                    workspace, id_, state, incarnation, registration, entry.at_ms, entry.ms, entry.seq
+                )
         _APPLY.run(connection, list(rows.values()))
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
         return 0
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
-        is_later = or_(INSTANCES.c.ms > after[0], and_(INSTANCES.c.ms == after[0], INSTANCES.c.seq > after[1]))
+        ms, seq = after
+        is_later = or_(INSTANCES.c.ms > ms, and_(INSTANCES.c.ms == ms, INSTANCES.c.seq > seq))
         connection.execute(delete(INSTANCES).where(INSTANCES.c.workspace == workspace, is_later))
 
     async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
+        """Delete the instances that had ended by the position `upto`, unless the store still has them."""
         stored = list((await self.read_chunk(workspace, "")).rows)
         has_ended = INSTANCES.c.state != "ACTIVE", INSTANCES.c.ms <= upto[0], INSTANCES.c.id.not_in(stored)
         statement = delete(INSTANCES).where(INSTANCES.c.workspace == workspace, *has_ended)
@@ -109,12 +131,17 @@ class InstanceProjection:
         return ProjectionChunk(parse_position(position.decode()), rows, first="", next=None, last=len(rows))
 
     def write_chunk(self, connection: Connection, workspace: str, chunk: ProjectionChunk) -> None:
-        rows = [(workspace, id_, *row, chunk.position[0], *chunk.position) for id_, row in chunk.rows.items()]
+        ms, seq = chunk.position
+        rows = [
+            _InstanceRecordRow(workspace, id_, state, incarnation, registration, changed_ms=ms, ms=ms, seq=seq)
+            for id_, (state, incarnation, registration) in chunk.rows.items()
+        ]
         _REPAIR.run(connection, rows)
 
     def compare(
         self, connection: Connection, workspace: str, chunk: ProjectionChunk
     ) -> tuple[list[RecordDifference], bool]:
+        """Return the differences from the SQL rows, and whether rows were skipped for being newer than the chunk."""
         rows = connection.execute(select(INSTANCES).where(INSTANCES.c.workspace == workspace)).all()
         recorded = {row.id: (row.state, row.incarnation, row.registration) for row in rows}
         changed = {row.id for row in rows if (row.ms, row.seq) > chunk.position}

@@ -8,12 +8,13 @@
 -- heartbeat shortens the timeout, which is longer for instances that send none.
 local HELD_MAX = 1000
 local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'deadAfterMs', 'beatingMs', 'pause')
-if not record[1] then return {0, 0} end
-if record[3] and record[2] ~= record[3] then
-  redis.call('HSET', k_inst(actor), 'deadAfterMs', record[3])
-  redis.call('ZADD', k_alive, now_ms + record[3], actor)
+local incarnation, dead_after_ms, heartbeat_timeout_ms, pause = unpack(record)
+if not incarnation then return {0, 0} end
+if heartbeat_timeout_ms and dead_after_ms ~= heartbeat_timeout_ms then
+  redis.call('HSET', k_inst(actor), 'deadAfterMs', heartbeat_timeout_ms)
+  redis.call('ZADD', k_alive, now_ms + heartbeat_timeout_ms, actor)
 end
-local reply = {tonumber(record[1]), record[4] and 1 or 0}
+local reply = {tonumber(incarnation), pause and 1 or 0}
 for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
   local t = load_task(n)
   for _, value in ipairs({t.n, t.epoch, t.lease_ms}) do reply[#reply + 1] = value end

@@ -8,10 +8,16 @@
 -- workspace has too many instances. It works in a full store, because a restarted worker must be able to finish tasks.
 -- Without a boot id, a restart looks like a reconnect. The actor keeps its tasks, but those in progress get a lease, so
 -- that they become free if the process that worked on them has ended.
-local HELD_MAX, INSTANCES_MAX, UNCONFIRMED_MS = 1000, 10000, 600000
+local HELD_MAX = 1000
+local INSTANCES_MAX = 10000
+local UNCONFIRMED_MS = 600000
 local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'bootId', 'offline')
+local last_incarnation, last_boot_id, was_offline = unpack(record)
+local is_new = not last_incarnation
+
+-- At the limit, a new instance replaces the one that has been offline longest.
 local excess = redis.call('ZCARD', k_alive) + redis.call('ZCARD', k_offline) - INSTANCES_MAX
-if not record[1] and excess >= 0 then
+if is_new and excess >= 0 then
   local oldest = redis.call('ZRANGE', k_offline, 0, 0)[1]
   if not oldest or redis.call('EXISTS', k_held(oldest)) == 1 then
     return refuse(LIMIT, 'the workspace has too many instances; unregister some first',
@@ -20,9 +26,13 @@ if not record[1] and excess >= 0 then
   redis.call('DEL', k_inst(oldest))
   redis.call('ZREM', k_offline, oldest)
 end
-local restarted = record[1] and boot_id ~= '' and record[2] ~= boot_id or record[3]
-local boot = boot_id ~= '' and boot_id or record[2] or string.format('%d', now_ms)
-local released, held = {}, {}
+
+local has_new_boot_id = not is_new and boot_id ~= '' and boot_id ~= last_boot_id
+local restarted = has_new_boot_id or was_offline
+local boot = boot_id
+if boot == '' then boot = last_boot_id or string.format('%d', now_ms) end
+local released = {}
+local held = {}
 for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
   local t = load_task(n)
   if restarted then
@@ -37,7 +47,9 @@ for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
     for _, value in ipairs({t.n, t.epoch, t.lease_ms}) do held[#held + 1] = value end
   end
 end
-local incarnation = tonumber(record[1] or 0) + ((restarted or not record[1]) and 1 or 0)
+
+local incarnation = tonumber(last_incarnation or 0)
+if is_new or restarted then incarnation = incarnation + 1 end
 redis.call('HSET', k_inst(actor), 'doc', doc, 'roles', roles, 'capacity', capacity, 'deadAfterMs', dead_after_ms,
   'beatingMs', heartbeat_timeout_ms, 'incarnation', incarnation, 'bootId', boot)
 redis.call('HDEL', k_inst(actor), 'offline')

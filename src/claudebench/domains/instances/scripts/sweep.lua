@@ -16,6 +16,6 @@ local soon = redis.call('ZCOUNT', k_delayed, '-inf', now_ms + SOON_MS)
 local alive = redis.call('ZCARD', k_alive)
 local waiting = alive + redis.call('ZCARD', k_lease) + redis.call('SCARD', k_freeing) + redis.call('ZCARD', k_batchwork)
 local strategy = redis.call('HGET', k_component('scheduler'), 'strategy') or 'distributed'
-local is_scheduled = alive > 0 and strategy ~= 'distributed' or redis.call('EXISTS', k_placed) == 1
+local is_scheduled = (alive > 0 and strategy ~= 'distributed') or redis.call('EXISTS', k_placed) == 1
 return {waiting + soon, has_too_many_keys() and 1 or 0, first_expired(k_batchwork) or '', is_scheduled and 1 or 0,
   redis.call('EXISTS', k_loss)}

@@ -9,11 +9,15 @@ local HELD_MAX = 1000
 if redis.call('EXISTS', k_inst(instance)) == 0 then
   return refuse(NOT_FOUND, 'there is no such instance', 'instanceId', instance)
 end
-local reply, released = {''}, {}
+local reply = {''}
+local released = {}
 for _, n in ipairs(redis.call('ZRANGE', k_held(instance), 0, HELD_MAX - 1)) do
   local t = load_task(n)
   if died == '1' then lose_task(t, 'owner died') else give_back(t, 'owner left') end
-  if is_free(t) then reply[#reply + 1], released[#released + 1] = t.n, '"t-' .. t.n .. '"' end
+  if is_free(t) then
+    reply[#reply + 1] = t.n
+    released[#released + 1] = '"t-' .. t.n .. '"'
+  end
 end
 if died == '1' and redis.call('HEXISTS', k_inst(instance), 'offline') == 0 then
   emit('instance.offline', instance,

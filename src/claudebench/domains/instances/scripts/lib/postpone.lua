@@ -4,7 +4,8 @@
 --
 -- Needs `may_postpone`. Defines postpone_sweeps(), which stores that no sweep is expected for five to ten minutes, so
 -- that the gap does not count as an outage of the store. The next sweep ends this. All workspaces renew it together.
-local PERIOD_MS, MARGIN_MS = 300000, 60000
+local PERIOD_MS = 300000
+local MARGIN_MS = 60000
 local postpone_to_ms = now_ms - now_ms % PERIOD_MS + 2 * PERIOD_MS
 local function is_due_soon(key) return redis.call('ZCOUNT', key, '-inf', postpone_to_ms + MARGIN_MS) > 0 end
 local can_wait = may_postpone == '1' and redis.call('EXISTS', k_lease, k_freeing, k_batchwork, k_placed) == 0
