@@ -66,7 +66,7 @@ class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
     token_hash: str = ""
 
     def for_item(self, workspace: str, batch_id: str, idempotency_key: str) -> Caller:
-        """Return the caller of an item, the instance `batch:ID`: the id of the caller itself would be a heartbeat."""
+        """Return the caller of an item: the instance `batch:ID`. Using the creator's id would keep it alive."""
         instance_id = f"batch:{batch_id.replace('/', ':')}"  # a slash would name a member
         metadata = msgspec.structs.replace(self.metadata, instance_id=instance_id, idempotency_key=idempotency_key)
         creator = Caller(workspace, self.identity, self.metadata, "jsonrpc", self.address)
@@ -123,7 +123,8 @@ class Claim(NamedTuple):
     @property
     def first(self) -> int:
         """The number of the first item in the batch."""
-        return int(self.token.split()[1])
+        _serial, first, _last, _since_ms = self.token.split()
+        return int(first)
 
 
 _decode_caller = msgspec.json.Decoder(BatchCaller).decode
@@ -132,6 +133,8 @@ _decode_failure = msgspec.json.Decoder(ItemFailure).decode
 
 @dataclass(frozen=True, slots=True)
 class BatchStore:
+    """The batches of all workspaces, with their items and claims."""
+
     connection: Connection
 
     async def add(
@@ -143,7 +146,7 @@ class BatchStore:
             Conflict: the batch exists with another method or other items, or earlier items are missing.
             LimitReached: the workspace has too many batches, or too large ones.
         """
-        texts = [_encode(each).decode() for each in new.items]
+        texts = [_encode(item).decode() for item in new.items]
         stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity, token_hash)
         digest = sha256("\n".join(texts).encode()).hexdigest()[:32]
         position = await self.connection.change(
@@ -168,7 +171,7 @@ class BatchStore:
         Raises:
             NotFound: the batch does not exist.
         """
-        packed = _pack([(each.index, _encode(each).decode()) for each in failures])
+        packed = _pack([(failure.index, _encode(failure).decode()) for failure in failures])
         reply = await self.connection.change(TAKE, origin, batch_id, token, packed)
         return Claim(reply[0].decode(), reply[1:]) if reply else None
 
@@ -182,7 +185,7 @@ class BatchStore:
         Raises:
             NotFound: the batch does not exist.
             Conflict: the batch has ended.
-            Unauthorized: the batch is that of the operator.
+            Unauthorized: the batch belongs to the operator or to another user.
         """
         position = await self.connection.change(CANCEL, origin, batch_id, role)
         return Change(position.decode(), None)
@@ -194,16 +197,16 @@ class BatchStore:
             NotFound: the batch does not exist.
         """
         fields, failures = await self.connection.run(SHOW, workspace, batch_id, after, FAILURES_MAX)
-        return _read_batch(fields)._replace(failures=[_decode_failure(each) for each in failures])
+        return _read_batch(fields)._replace(failures=[_decode_failure(failure) for failure in failures])
 
     async def list(self, workspace: str) -> list[StoredBatch]:
         """Return the 50 newest batches without their failures, running ones first."""
-        return [_read_batch(each) for each in await self.connection.run(LIST, workspace, LIST_MAX)]
+        return [_read_batch(fields) for fields in await self.connection.run(LIST, workspace, LIST_MAX)]
 
 
 def _read_batch(fields: list[Any]) -> StoredBatch:
     id_, state, method, caller, processor = fields[:5]
-    total, done, failed, created_ms, ended_ms = (int(each or 0) for each in fields[5:])
+    total, done, failed, created_ms, ended_ms = (int(number or 0) for number in fields[5:])
     return StoredBatch(
         id_.decode(),
         state.decode(),
@@ -237,7 +240,7 @@ class BatchRunner:
         continues it. The result is then None.
         """
         key = (workspace, batch_id, processor or self.server)
-        in_workspace = sum(each[0] == workspace for each in self._processors)
+        in_workspace = len([name for name, _, _ in self._processors if name == workspace])
         has_room = len(self._processors) < PROCESSORS_MAX and in_workspace < WORKSPACE_PROCESSORS_MAX
         if has_room and key not in self._processors:
             task = asyncio.create_task(self._process(*key), name=f"batch {batch_id}", context=contextvars.Context())
@@ -246,9 +249,9 @@ class BatchRunner:
         return self._processors.get(key)
 
     def token_hash(self, member: str) -> str:
-        """Return the hash of a member's present token, '' for none."""
-        found = self.members and self.members.by_name.get(member)
-        return found.token_hash if found else ""
+        """Return the hash of a member's current token, '' for none."""
+        account = self.members.by_name.get(member) if self.members else None
+        return account.token_hash if account else ""
 
     async def run(self) -> None:
         """Wait until cancelled, then stop all processors. Other servers continue when the claims have expired."""
@@ -256,11 +259,12 @@ class BatchRunner:
             await asyncio.Event().wait()
         finally:
             tasks = list(self._processors.values())
-            for each in tasks:
-                each.cancel()
+            for task in tasks:
+                task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _process(self, workspace: str, batch_id: str, processor: str) -> None:
+        """Claim and run items until the batch ends. Each claim also stores the results of the previous one."""
         token = ""
         failures = list[ItemFailure]()
         backoff = ExponentialBackoff(0.05, 1.0)
@@ -288,7 +292,7 @@ class BatchRunner:
     async def _run_claim(
         self, workspace: str, batch_id: str, batch: StoredBatch, claim: Claim
     ) -> tuple[str, list[ItemFailure]]:
-        """Run claimed items; return the token of the claim, or '' if another processor has taken it over."""
+        """Run claimed items. Return the claim's token and the failures; '' and none if the claim was taken over."""
         tasks = list[asyncio.Task[ItemFailure | None]]()
         turn = None
         for index, item in enumerate(claim.items, claim.first):
@@ -297,27 +301,33 @@ class BatchRunner:
             caller = replace(batch.caller.for_item(workspace, batch_id, key), turn=turn)
             tasks.append(asyncio.create_task(self._run_item(batch, index, item, caller)))
         try:
-            while (await asyncio.wait(tasks, timeout=RENEW_EVERY_S))[1]:
+            while True:
+                _, running = await asyncio.wait(tasks, timeout=RENEW_EVERY_S)
+                if not running:
+                    break
                 with suppress(Unavailable, TimedOut):
                     if not await self.store.renew(workspace, self.given_ms(), batch_id, claim.token):
                         return "", []
-            return claim.token, [failure for each in tasks if (failure := each.result())]
+            return claim.token, [failure for task in tasks if (failure := task.result())]
         finally:
-            for each in tasks:
-                each.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def _run_item(self, batch: StoredBatch, index: int, item: bytes, caller: Caller) -> ItemFailure | None:
         """Run the method once. A call that was refused for a time is repeated with the same idempotency key."""
         backoff = ExponentialBackoff(0.1, 5.0)
+        member = caller.identity.member
         while True:
             try:
-                if (member := caller.identity.member) and self.token_hash(member) != (batch.caller.token_hash or None):
+                # `or None`: a batch without a hash must not match the '' of a removed member.
+                if member and self.token_hash(member) != (batch.caller.token_hash or None):
                     return ItemFailure(index, Unauthorized.code, f"the token of {member} was revoked", "not_done")
                 await self.dispatcher.dispatch(batch.method, item, caller)
             except ClaudeBenchError as error:
                 if error.outcome == "done":  # by an earlier attempt, whose reply was lost
                     return None
-                if (delay_s := _retry_delay_s(error, backoff)) is None:
+                delay_s = _retry_delay_s(error, backoff)
+                if delay_s is None:
                     return ItemFailure(index, error.code, error.message[:MESSAGE_MAX], error.outcome)
             else:
                 return None

@@ -89,7 +89,7 @@ class BatchProcessRequest(BatchRequest, kw_only=True):
     def __post_init__(self) -> None:
         if self.total is not None and self.first + len(self.items) > self.total:
             raise ValueError(f"The batch has {self.total} items; these are too many")
-        if self.method and any(type(each) is not dict for each in self.items):
+        if self.method and any(type(item) is not dict for item in self.items):
             raise ValueError("Each item must be an object with the parameters of `method`")
 
 
@@ -178,7 +178,8 @@ async def process(
         read = partial(batches.show, workspace, batch_id)
         batch = await read()
         wait_s = request.timeout_ms / 1000
-        if batch.is_running and (processing := runner.join(workspace, batch_id, processor)) and wait_s >= SHORT_S:
+        processing = runner.join(workspace, batch_id, processor) if batch.is_running else None
+        if processing and wait_s >= SHORT_S:
             await context.wait(processing, SHORT_S)
             batch = await read()
             wait_s = wait_s - SHORT_S
@@ -189,6 +190,7 @@ async def process(
 
 
 def _check_method(method: str | None, context: Context, runner: BatchRunner) -> str:
+    """Return the method if the caller may run it in a batch, or '' if there is none."""
     if not method:
         return ""
     command = runner.dispatcher.registry.find(method, "jsonrpc").command
@@ -223,7 +225,7 @@ async def status(request: BatchStatusRequest, context: Context, batches: BatchSt
 @handler("batch.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
 async def list_(request: EmptyRequest, context: Context, batches: BatchStore) -> BatchList:  # noqa: ARG001
     """Return the 50 newest batches of the workspace without their failures, running ones first."""
-    return BatchList([_describe(each) for each in await batches.list(context.workspace)])
+    return BatchList([_describe(batch) for batch in await batches.list(context.workspace)])
 
 
 @handler("batch.cancel", right="work", consistency=Consistency.LINEARIZABLE)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from claudebench.core.rpc.context import Change
 from claudebench.domains.coordination.locks import LISTED_MAX, HeldLock, LockList, LockOwner
@@ -13,36 +13,59 @@ if TYPE_CHECKING:
     from claudebench.core.etcd.documents import Decision, Documents
     from claudebench.core.store.origin import Origin
 
+
+class LockDocument(TypedDict):
+    """A lock as it is stored in etcd. Its lease of `leaseMs` ends at `untilMs`."""
+
+    holder: str
+    term: int
+    leaseMs: int
+    untilMs: int
+
+
 KEPT_S = 2 * 86_400  # a day after the end of the longest lease
-FREE: dict[str, Any] = {"holder": "", "term": 0, "leaseMs": 0, "untilMs": 0}
+FREE = LockDocument(holder="", term=0, leaseMs=0, untilMs=0)
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdLocks:
+    """A `LockTable` in etcd. A new holder's term is the revision of the change that gave it the lock."""
+
     documents: Documents
 
     async def acquire(
         self, origin: Origin, name: str, term: int | None, lease_ms: int, *, is_next: bool = True
     ) -> Change[LockOwner]:
-        def decide(stored: Any, revision: int, now_ms: int) -> Decision:
-            lock = _held_by(origin.actor, term, stored) if term else stored or FREE
-            me = origin.actor
+        def decide(stored: LockDocument | None, revision: int, now_ms: int) -> Decision:
+            """Return the new document, its events, and the fields of the `LockOwner`."""
+            actor = origin.actor
+            lock = stored or FREE
+            if term:
+                _check_holder(actor, term, stored)
+
+            if lock["holder"] == actor:
+                renewed = LockDocument(holder=actor, term=lock["term"], leaseMs=lease_ms, untilMs=now_ms + lease_ms)
+                return renewed, [], (actor, lock["term"], lease_ms)
+
             until_ms = min(lock["untilMs"], now_ms + lock["leaseMs"])  # in case the clock was set back
-            if lock["holder"] != me and (until_ms > now_ms or not is_next):
-                owner = (lock["holder"], lock["term"], max(until_ms - now_ms, 0))
-                return stored and {**lock, "untilMs": until_ms}, (), owner
-            taken = {"holder": me, "term": lock["term"] if lock["holder"] == me else revision, "leaseMs": lease_ms}
-            previous = {"previousHolder": lock["holder"], "previousEndMs": until_ms} if stored else {}
-            events = [] if lock["holder"] == me else [("lock.acquired", name, {"name": name, **taken, **previous})]
-            return {**taken, "untilMs": now_ms + lease_ms}, events, (me, taken["term"], lease_ms)
+            if until_ms > now_ms or not is_next:
+                document = {**stored, "untilMs": until_ms} if stored else None
+                return document, [], (lock["holder"], lock["term"], max(until_ms - now_ms, 0))
+
+            acquired = LockDocument(holder=actor, term=revision, leaseMs=lease_ms, untilMs=now_ms + lease_ms)
+            payload = {"name": name, "holder": actor, "term": revision, "leaseMs": lease_ms}
+            if stored:
+                payload |= {"previousHolder": stored["holder"], "previousEndMs": until_ms}
+            return acquired, [("lock.acquired", name, payload)], (actor, revision, lease_ms)
 
         owner, position = await self.documents.change(origin, f"lock/{name}", decide, keep_s=KEPT_S, is_lease=True)
         return Change(position, LockOwner(*owner))
 
     async def release(self, origin: Origin, name: str, term: int | None) -> Change[int]:
-        def decide(stored: Any, _revision: int, _now_ms: int) -> Decision:
-            ended = _held_by(origin.actor, term, stored)["term"]
-            return None, [("lock.released", name, {"name": name, "holder": origin.actor, "term": ended})], ended
+        def decide(stored: LockDocument | None, _revision: int, _now_ms: int) -> Decision:
+            lock = _check_holder(origin.actor, term, stored)
+            event = ("lock.released", name, {"name": name, "holder": origin.actor, "term": lock["term"]})
+            return None, [event], lock["term"]
 
         released_term, position = await self.documents.change(origin, f"lock/{name}", decide, is_lease=True)
         return Change(position, released_term)
@@ -58,7 +81,8 @@ class EtcdLocks:
         return LockList(locks[:LISTED_MAX], len(locks))
 
 
-def _held_by(instance: str, term: int | None, stored: Any) -> Any:
+def _check_holder(instance: str, term: int | None, stored: LockDocument | None) -> LockDocument:
+    """Return the lock if the instance holds it, under `term` if one is given. Otherwise raise Stale."""
     lock = stored or FREE
     if lock["holder"] != instance or term not in {None, lock["term"]}:
         what = f"the lock is held by {lock['holder']}" if stored else "the lock is free"

@@ -1,13 +1,13 @@
 """Shared state in etcd, with the rules of `state_write.lua` and `state_delete.lua`.
 
-The version of a value is the revision of its write, so it never returns, even with a restored etcd.
+The version of a value is the revision of its write, so no version is used twice, even with a restored etcd.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 import msgspec
 
@@ -20,11 +20,22 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
     from claudebench.domains.coordination.siblings import SiteValue
 
-NO_VALUE: dict[str, Any] = {"version": 0, "json": "", "siblings": 0}
+
+class StateDocument(TypedDict):
+    """A key as it is stored in etcd. `json` is its value, or a list of site values if `siblings` is not 0."""
+
+    version: int
+    json: str
+    siblings: int
+
+
+NO_VALUE = StateDocument(version=0, json="", siblings=0)
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdState:
+    """A `SharedState` in etcd."""
+
     documents: Documents
 
     async def read(self, workspace: str, given_ms: str, key: str) -> StoredState:
@@ -38,28 +49,33 @@ class EtcdState:
         text = msgspec.json.encode(content).decode()
         siblings = len(content) if isinstance(content, list) else 0
 
-        def decide(stored: Any, revision: int, _now_ms: int) -> Decision:
-            if _with_version(version, stored)["siblings"] and not siblings:
+        def decide(stored: StateDocument | None, revision: int, _now_ms: int) -> Decision:
+            current = _check_version(version, stored)
+            if current["siblings"] and not siblings:
                 raise Conflict("several sites write this key; pass the name of yours as site")
             event = ("state.changed", key, StateChanged(key, revision, siblings))
-            return {"version": revision, "json": text, "siblings": siblings}, [event], revision
+            return StateDocument(version=revision, json=text, siblings=siblings), [event], revision
 
-        new, position = await self.documents.change(origin, f"state/{key}", decide, summarise=itemgetter("version"))
-        return Change(position, new)
+        new_version, position = await self.documents.change(
+            origin, f"state/{key}", decide, summarise=itemgetter("version")
+        )
+        return Change(position, new_version)
 
     async def delete(self, origin: Origin, key: str, version: int) -> str:
-        def decide(stored: Any, _revision: int, _now_ms: int) -> Decision:
-            _with_version(version, stored)
+        def decide(stored: StateDocument | None, _revision: int, _now_ms: int) -> Decision:
+            _check_version(version, stored)
             return None, [("state.deleted", key, StateDeleted(key, version))], None
 
-        return (await self.documents.change(origin, f"state/{key}", decide))[1]
+        _, position = await self.documents.change(origin, f"state/{key}", decide)
+        return position
 
     async def list(self, workspace: str, after: str, limit: int) -> list[StateKey]:
-        found = await self.documents.summaries("state", workspace, after=after, limit=limit)
-        return [StateKey(key, version) for _, key, version in found]
+        summaries = await self.documents.summaries("state", workspace, after=after, limit=limit)
+        return [StateKey(key, version) for _, key, version in summaries]
 
 
-def _with_version(version: int, stored: Any) -> Any:
+def _check_version(version: int, stored: StateDocument | None) -> StateDocument:
+    """Return the document if it has this version, or raise Stale."""
     value = stored or NO_VALUE
     if value["version"] != version:
         raise Stale("the value has changed; read it, then retry with its version", current=value["version"])

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from msgspec import UNSET
 
@@ -37,27 +37,45 @@ KEPT_S = 86_400  # after the end
 SWEEP_EVERY_S = 1.0
 
 
+class VoteDocument(TypedDict):
+    """A vote as it is stored in etcd."""
+
+    state: str
+    value: str  # the decision, or ''
+    voters: int
+    votes: dict[str, list[str]]  # value -> the instances that voted for it
+    missing: list[str]  # the instances that have not voted
+    untilMs: int
+
+
 @dataclass(frozen=True, slots=True)
 class EtcdVotes:
+    """A `VoteTable` in etcd."""
+
     documents: Documents
 
     async def vote(
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
-        me = origin.actor
+        voter = origin.actor
         voters = sorted(set(electorate))
         if not voters and not await self.documents.read(origin.workspace, f"vote/{decision}"):
             alive = await self.documents.connection.run(ELECTORATE, origin.workspace, *origin.script_arguments)
-            voters = sorted(each.decode() for each in alive)
+            voters = sorted(instance.decode() for instance in alive)
 
-        def decide(stored: Any, _revision: int, now_ms: int) -> Decision:
-            if not stored and me not in voters:
-                raise Conflict(f"{me} is not a voter; register it first, or add it to the `electorate`")
-            new = {"state": "open", "value": "", "voters": len(voters), "votes": {}, "missing": voters}
-            vote, expired, _ = _expire(decision, stored or {**new, "untilMs": now_ms + deadline_ms}, 0, now_ms)
-            vote, cast, is_counted = _cast(decision, me, value, vote)
-            opened = [] if stored else [("vote.opened", decision, VoteOpened(decision, len(voters)))]
-            return vote, [*opened, *expired, *cast], (is_counted, _tally(vote))
+        def decide(stored: VoteDocument | None, _revision: int, now_ms: int) -> Decision:
+            """Open the vote if it is new, expire it if it is overdue, and then count the voter."""
+            open_events = []
+            if not stored:
+                if voter not in voters:
+                    raise Conflict(f"{voter} is not a voter; register it first, or add it to the `electorate`")
+                stored = VoteDocument(
+                    state="open", value="", voters=len(voters), votes={}, missing=voters, untilMs=now_ms + deadline_ms
+                )
+                open_events = [("vote.opened", decision, VoteOpened(decision, len(voters)))]
+            vote, expiry_events, _ = _expire(decision, stored, 0, now_ms)
+            vote, cast_events, is_counted = _cast(decision, voter, value, vote)
+            return vote, [*open_events, *expiry_events, *cast_events], (is_counted, _tally(vote))
 
         (voted, tally), position = await self._change(origin, decision, decide)
         return Change(position, VoteResult(**state_fields(*tally), voted=voted))
@@ -65,7 +83,7 @@ class EtcdVotes:
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
         vote = await self.documents.read(workspace, f"vote/{decision}")
         now_ms = await self.documents.now_ms(workspace, given_ms)
-        if _is_overdue(vote, now_ms):
+        if vote and _is_overdue(vote, now_ms):
             vote, _ = await self._change(Origin(workspace, given_ms=given_ms), decision, partial(_expire, decision))
         if not vote:
             raise NotFound("there is no such vote; the first voter opens it", decision=decision)
@@ -78,9 +96,13 @@ class EtcdVotes:
         )
 
     async def list_open(self, workspace: str, given_ms: str) -> VoteList:
-        found = await self.documents.summaries("vote", workspace)
+        summaries = await self.documents.summaries("vote", workspace)
         now_ms = await self.documents.now_ms(workspace, given_ms)
-        votes = [OpenVote(name, cast, of, end_ms - now_ms) for _, name, (end_ms, cast, of) in found if end_ms > now_ms]
+        votes = [
+            OpenVote(name, vote_count, voters, end_ms - now_ms)
+            for _, name, (end_ms, vote_count, voters) in summaries
+            if end_ms > now_ms
+        ]
         return VoteList(sorted(votes, key=lambda vote: vote.expires_in_ms)[:LISTED_MAX], len(votes))
 
     async def sweep(self) -> None:
@@ -97,51 +119,65 @@ class EtcdVotes:
         return await self.documents.change(origin, f"vote/{decision}", decide, keep_s=KEPT_S, summarise=_summarise)
 
 
-def _cast(decision: str, voter: str, value: str, vote: Any) -> Decision:
-    """The reply is whether the vote of this voter counts."""
+def _cast(decision: str, voter: str, value: str, vote: VoteDocument) -> Decision:
+    """Count one voter. Return the new document, its events, and whether the voter's vote counts."""
     if voter not in vote["missing"]:
-        former = next((each for each, voters in vote["votes"].items() if voter in voters), None)
-        if former is None:
+        previous_value = next((choice for choice, voters in vote["votes"].items() if voter in voters), None)
+        if previous_value is None:
             raise Conflict(f"{voter} is not a voter; the voters were fixed when the vote opened")
-        if former != value:
-            raise Conflict(f"{voter} has voted for another value, and a vote is final", vote=former)
+        if previous_value != value:
+            raise Conflict(f"{voter} has voted for another value, and a vote is final", vote=previous_value)
         return vote, [], True
     if vote["state"] != "open":
         return vote, [], False
-    votes = {**vote["votes"], value: [*vote["votes"].get(value, ()), voter]}
-    vote = {**vote, "votes": votes, "missing": [each for each in vote["missing"] if each != voter]}
-    cast = ("vote.cast", decision, VoteCast(decision, voter, value))
+
+    supporters = [*vote["votes"].get(value, ()), voter]
+    vote = vote.copy()
+    vote["votes"] = {**vote["votes"], value: supporters}
+    vote["missing"] = [other for other in vote["missing"] if other != voter]
+    cast_event = ("vote.cast", decision, VoteCast(decision, voter, value))
     majority = vote["voters"] // 2 + 1
-    if len(votes[value]) >= majority:
-        return (
-            {**vote, "state": "decided", "value": value},
-            [cast, _ended(decision, "decided", vote, value=value)],
-            True,
-        )
-    if max(map(len, votes.values())) + len(vote["missing"]) < majority:
-        return {**vote, "state": "tied"}, [cast, _ended(decision, "tied", vote)], True
-    return vote, [cast], True
+    if len(supporters) >= majority:
+        vote["state"] = "decided"
+        vote["value"] = value
+        return vote, [cast_event, _end_event(decision, vote, value=value)], True
+    best_possible = max(map(len, vote["votes"].values())) + len(vote["missing"])
+    if best_possible < majority:
+        vote["state"] = "tied"
+        return vote, [cast_event, _end_event(decision, vote)], True
+    return vote, [cast_event], True
 
 
-def _expire(decision: str, vote: Any, _revision: int, now_ms: int) -> Decision:
-    """The reply is the vote."""
-    if not _is_overdue(vote, now_ms):
+def _expire(decision: str, vote: VoteDocument | None, _revision: int, now_ms: int) -> Decision:
+    """Expire a vote if it is overdue. Return the new document, its events, and the document again as the reply."""
+    if not vote or not _is_overdue(vote, now_ms):
         return vote, [], vote
-    expired = {**vote, "state": "expired"}
-    return expired, [_ended(decision, "expired", vote)], expired
+    expired = vote.copy()
+    expired["state"] = "expired"
+    return expired, [_end_event(decision, expired)], expired
 
 
-def _is_overdue(vote: Any, now_ms: int) -> bool:
-    return bool(vote and vote["state"] == "open" and vote["untilMs"] <= now_ms)
+def _is_overdue(vote: VoteDocument, now_ms: int) -> bool:
+    return vote["state"] == "open" and vote["untilMs"] <= now_ms
 
 
-def _ended(decision: str, state: str, vote: Any, **more: str) -> tuple[str, str, object]:
-    return f"vote.{state}", decision, {"decision": decision, "votes": _tally(vote)[1], "voters": vote["voters"], **more}
+def _end_event(decision: str, vote: VoteDocument, **extra_fields: str) -> tuple[str, str, object]:
+    """Return the type, subject and payload of the event for a vote that has just ended."""
+    payload = {"decision": decision, "votes": _vote_count(vote), "voters": vote["voters"], **extra_fields}
+    return f"vote.{vote['state']}", decision, payload
 
 
-def _tally(vote: Any) -> tuple[str, int, int, str]:
-    return vote["state"], vote["voters"] - len(vote["missing"]), vote["voters"], vote["value"]
+def _vote_count(vote: VoteDocument) -> int:
+    return vote["voters"] - len(vote["missing"])
 
 
-def _summarise(vote: Any) -> object:
-    return (vote["untilMs"], *_tally(vote)[1:3]) if vote["state"] == "open" else None
+def _tally(vote: VoteDocument) -> tuple[str, int, int, str]:
+    """Return the arguments of `state_fields`."""
+    return vote["state"], _vote_count(vote), vote["voters"], vote["value"]
+
+
+def _summarise(vote: VoteDocument) -> tuple[int, int, int] | None:
+    """Return what `list_open` and `sweep` need to know about an open vote, or None if it has ended."""
+    if vote["state"] != "open":
+        return None
+    return vote["untilMs"], _vote_count(vote), vote["voters"]

@@ -3,7 +3,7 @@
 The store is authoritative. A lock is free, or held by one instance until its lease ends. The holder renews the lease by
 acquiring the lock again. It keeps a lock whose lease has ended until another instance takes it.
 
-A holder that was paused can work on after its lease has ended. So each new holder gets a higher term, as a fencing
+A holder that was paused can continue after its lease has ended. So each new holder gets a higher term, as a fencing
 token: whatever the lock protects should refuse a lower term than it has seen.
 
 On each server, only the first waiting call tries to take a lock. Otherwise a hundred waiting calls would need a hundred
@@ -49,9 +49,9 @@ LIST = LuaScript(__package__, "lock_list")
 SCRIPTS = (ACQUIRE, RELEASE, LIST)
 LISTED_MAX = 1_000
 NOT_LIMITED = Policy(rate=None, breaker=None, timeout_s=70.0)
-"""A refused renewal would lose the lock."""
+"""The policy of lock commands. It has no rate limit or breaker, because a refused renewal would lose the lock."""
 INSTANCES_MAX = 1_000  # that wait for one lock
-PLACE_KEPT_S = 5.0  # a client waits with several calls, one after the other
+PLACE_KEPT_S = 5.0  # an instance keeps its place in line after a call times out, since a long wait takes several calls
 
 
 class LockRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
@@ -214,10 +214,12 @@ class LockQueues:
             place.calls.remove(turn)
             if place.end:
                 place.end.cancel()
-            place.end = loop.call_later(PLACE_KEPT_S if monotonic() >= end_s else 0, self._leave, key, instance)
+            keep_place_s = PLACE_KEPT_S if monotonic() >= end_s else 0
+            place.end = loop.call_later(keep_place_s, self._leave, key, instance)
             _begin_first_turn(queue)
 
     def _leave(self, key: tuple[str, str], instance: str) -> None:
+        """Remove the instance's place in line, unless it has a waiting call again."""
         queue = self._queues[key]
         if not queue[instance].calls:
             del queue[instance]
@@ -240,22 +242,22 @@ async def acquire(
     """Take a lock, or renew its lease. With `timeoutMs`, wait until it is free. The first call in line gets it."""
     end_s = monotonic() + request.timeout_ms / 1000
     origin = context.origin(request.instance_id)
-    me = request.instance_id
+    instance = request.instance_id
     acquire_lock = partial(locks.acquire, origin, request.name, request.term, request.lease_ms)
     change = await acquire_lock(is_next=queues.is_empty(context.workspace, request.name))
-    if change.result.holder != me and request.timeout_ms:
-        async with queues.wait(context, request.name, me, end_s) as is_next:
+    if change.result.holder != instance and request.timeout_ms:
+        async with queues.wait(context, request.name, instance, end_s) as is_next:
             lock = AwaitedState(
                 request.name,
                 RELEASES,
                 read=partial(acquire_lock, is_next=is_next),
-                is_final=lambda change: change.result.holder == me,
+                is_final=lambda change: change.result.holder == instance,
                 changes_in_s=lambda change: max(change.result.left_ms, 1) / 1000,
                 name=f"lock {request.name}",
             )
             change = await waits.wait(context, lock, end_s - monotonic() if is_next else 0)
     holder, term, left_ms = context.record_change(change)
-    return LockState(holder == me, term, left_ms, holder or UNSET)
+    return LockState(holder == instance, term, left_ms, holder or UNSET)
 
 
 @handler("lock.release", right="work", consistency=Consistency.LINEARIZABLE, policy=NOT_LIMITED)

@@ -57,15 +57,15 @@ def add_value(values: Sequence[SiteValue], new: SiteValue) -> list[SiteValue]:
         Stale: a value whose site had seen this one has replaced it.
         LimitReached: there would be too many or too large siblings, or too many sites have written them.
     """
-    if any(each.clock == new.clock and _same_data(each, new) for each in values):
+    if any(value.clock == new.clock and _same_data(value, new) for value in values):
         return list(values)
-    if any(is_newer(each.clock, new.clock) for each in values):
+    if any(is_newer(value.clock, new.clock) for value in values):
         raise Stale("a later write has replaced this value")
-    remaining = [*(each for each in values if not is_newer(new.clock, each.clock)), new]
+    remaining = [*(value for value in values if not is_newer(new.clock, value.clock)), new]
     if len(remaining) > SIBLINGS_MAX:
         message = f"the key has {SIBLINGS_MAX} siblings; merge them first"
         raise LimitReached(message, reason="siblings", limit=SIBLINGS_MAX)
-    if sum(len(bytes(each.data)) for each in remaining) > SIBLINGS_BYTES_MAX:
+    if sum(len(bytes(value.data)) for value in remaining) > SIBLINGS_BYTES_MAX:
         message = f"the siblings of the key would have more than {SIBLINGS_BYTES_MAX} bytes; merge them first"
         raise LimitReached(message, reason="bytes", limit=SIBLINGS_BYTES_MAX)
     if len(join_clocks(remaining)) > SITES_MAX:
@@ -79,8 +79,9 @@ def merge(values: Sequence[SiteValue], strategy: MergeStrategy) -> SiteValue:
     Raises:
         LimitReached: it would have more than 64 KiB.
     """
-    *_, newest = ordered = sorted(values, key=_order)
-    data = _encode(MERGES[strategy]([_decode(each.data) for each in ordered]))
+    ordered = sorted(values, key=_order)
+    newest = ordered[-1]
+    data = _encode(MERGES[strategy]([_decode(value.data) for value in ordered]))
     if len(data) > DATA_BYTES_MAX:
         message = f"the merged value would have {len(data)} bytes; write a smaller one that replaces the siblings"
         raise LimitReached(message, reason="bytes", limit=DATA_BYTES_MAX)
@@ -88,6 +89,7 @@ def merge(values: Sequence[SiteValue], strategy: MergeStrategy) -> SiteValue:
 
 
 def _order(value: SiteValue) -> tuple[int, str, bytes]:
+    """Return a sort key, oldest first, that gives the same order at every site."""
     return value.written_ms, value.site, _encode(_decode(value.data))
 
 
@@ -97,17 +99,18 @@ def _same_data(first: SiteValue, second: SiteValue) -> bool:
 
 def _unite(values: list[Any]) -> Any:
     """Merge objects by key, and join lists without duplicates. Of other values, return the last one."""
-    if all(isinstance(each, dict) for each in values):
-        keys = sorted({key for each in values for key in each})
-        return {key: _unite([each[key] for each in values if key in each]) for key in keys}
-    if all(isinstance(each, list) for each in values):
-        return list({_encode(item): item for each in values for item in each}.values())
+    if all(isinstance(value, dict) for value in values):
+        keys = sorted({key for value in values for key in value})
+        return {key: _unite([value[key] for value in values if key in value]) for key in keys}
+    if all(isinstance(value, list) for value in values):
+        elements_by_json = {_encode(element): element for value in values for element in value}
+        return list(elements_by_json.values())
     return values[-1]
 
 
 def _largest(values: list[Any]) -> Any:
     """Return the greatest number; of other values, the last one in the order of their JSON text."""
-    if all(isinstance(each, int | float) for each in values):
+    if all(isinstance(value, int | float) for value in values):
         return max(values)
     return max(values, key=_encode)
 

@@ -52,7 +52,7 @@ DELETE = LuaScript(__package__, "state_delete")
 LIST = LuaScript(__package__, "state_keys")
 SCRIPTS = (READ, WRITE, DELETE, LIST)
 CHANGES = compile_filter(frozenset({"state.changed", "state.deleted"}))
-ROUNDS_MAX = 100
+ROUNDS_MAX = 100  # attempts to read, combine and write a key that others keep changing
 
 
 class StateKey(msgspec.Struct):
@@ -100,10 +100,10 @@ class StoreState:
 
     async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
         siblings = len(content) if isinstance(content, list) else 0
-        position, new = await self.connection.change(
+        position, new_version = await self.connection.change(
             WRITE, origin, key, version, msgspec.json.encode(content), siblings
         )
-        return Change(position.decode(), new)
+        return Change(position.decode(), new_version)
 
     async def delete(self, origin: Origin, key: str, version: int) -> str:
         (position,) = await self.connection.change(DELETE, origin, key, version)
@@ -184,7 +184,7 @@ class StateKeys(msgspec.Struct, rename="camel"):
 
 
 class StateChanged(EventPayload):
-    """`siblings` is 0 for a key without sites. With 2 or more, the writes of sites are in conflict."""
+    """A key's new version. `siblings` is 0 for a key without sites, and 2 or more if sites wrote conflicting values."""
 
     key: str
     version: int
@@ -231,8 +231,10 @@ async def combine_values(
         if new:
             written_ms = new.written_ms or stored.now_ms
             values = add_value(values, SiteValue(new.data, new.site, new.clock, written_ms))
-        merged = merge(values, strategy) if strategy and len(values) > 1 else None
-        values = [merged] if merged else values
+        merged = None
+        if strategy and len(values) > 1:
+            merged = merge(values, strategy)
+            values = [merged]
         if values == stored.values:
             return _describe_written(stored.version, values, merged)
         with suppress(Stale):
@@ -302,9 +304,9 @@ async def get(request: StateGet, context: Context, state: SharedState, waits: Ev
 @handler("state.list", right="read", changes=False)
 async def list_(request: StateList, context: Context, state: SharedState) -> StateKeys:
     """List the keys of the shared values."""
-    found = await state.list(context.workspace, request.after, request.limit + 1)
-    page = found[: request.limit]
-    has_more = len(found) > request.limit
+    keys = await state.list(context.workspace, request.after, request.limit + 1)
+    page = keys[: request.limit]
+    has_more = len(keys) > request.limit
     return StateKeys(page, has_more, page[-1].key if has_more else UNSET)
 
 
@@ -316,7 +318,7 @@ async def delete(request: StateDelete, context: Context, state: SharedState) -> 
 
 
 COMMANDS = (sync, get, list_, delete)
-_GET = ("state.sync", {"key": "limits/builds", "data": {"parallel": 4}, "expectedVersion": 0})
+_FIRST_WRITE = ("state.sync", {"key": "limits/builds", "data": {"parallel": 4}, "expectedVersion": 0})
 _SITES = tuple(
     ("state.sync", {"key": "colours", "data": [colour], "site": site, "clock": {site: 1}, "writtenMs": 1})
     for site, colour in (("berlin", "red"), ("oslo", "blue"))
@@ -324,7 +326,12 @@ _SITES = tuple(
 EXAMPLES = {
     "state.sync": CommandDocs(
         (
-            Example("the second version of a value", _GET[1] | {"expectedVersion": 1}, {"version": 2}, given=(_GET,)),
+            Example(
+                "the second version of a value",
+                _FIRST_WRITE[1] | {"expectedVersion": 1},
+                {"version": 2},
+                given=(_FIRST_WRITE,),
+            ),
             Example(
                 "make one value of those that two sites wrote apart",
                 {"key": "colours", "merge": "union"},
@@ -336,15 +343,24 @@ EXAMPLES = {
     ),
     "state.get": CommandDocs(
         (
-            Example("a value", {"key": "limits/builds"}, {"version": 1, "data": {"parallel": 4}}, given=(_GET,)),
+            Example(
+                "a value", {"key": "limits/builds"}, {"version": 1, "data": {"parallel": 4}}, given=(_FIRST_WRITE,)
+            ),
             Example("a key without a value", {"key": "limits/builds"}, {"version": 0}),
         )
     ),
     "state.list": CommandDocs(
-        (Example("one key", {}, {"keys": [{"key": "limits/builds", "version": 1}], "hasMore": False}, given=(_GET,)),)
+        (
+            Example(
+                "one key",
+                {},
+                {"keys": [{"key": "limits/builds", "version": 1}], "hasMore": False},
+                given=(_FIRST_WRITE,),
+            ),
+        )
     ),
     "state.delete": CommandDocs(
-        (Example("a value", {"key": "limits/builds", "expectedVersion": 1}, {"deleted": True}, given=(_GET,)),),
+        (Example("a value", {"key": "limits/builds", "expectedVersion": 1}, {"deleted": True}, given=(_FIRST_WRITE,)),),
         errors=(Stale,),
     ),
 }

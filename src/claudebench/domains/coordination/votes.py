@@ -79,7 +79,7 @@ class VoteState(msgspec.Struct, rename="camel", kw_only=True):
 
 
 class VoteResult(VoteState, kw_only=True):
-    """`voted` is false if the vote had ended before."""
+    """The state of a vote after a call to vote in it. `voted` is false if the vote had already ended."""
 
     voted: bool
 
@@ -182,12 +182,15 @@ class StoreVotes:
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
         left_ms, fields, votes = await self.connection.read_confirmed(READ, workspace, given_ms, decision)
-        found = dict(zip(fields[::2], fields[1::2], strict=True))
-        state = _state_fields(found[b"state"], int(found[b"votes"]), int(found[b"voters"]), found.get(b"value", b""))
+        stored = dict(zip(fields[::2], fields[1::2], strict=True))
+        state = _state_fields(
+            stored[b"state"], int(stored[b"votes"]), int(stored[b"voters"]), stored.get(b"value", b"")
+        )
+        # A field named "=" and a value (JSON) counts the votes for that value.
         return Vote(
             **state,
             decision=decision,
-            votes={msgspec.json.decode(name[1:]): int(count) for name, count in found.items() if name[:1] == b"="},
+            votes={msgspec.json.decode(name[1:]): int(count) for name, count in stored.items() if name[:1] == b"="},
             missing=sorted(voter.decode() for voter, vote in zip(votes[::2], votes[1::2], strict=True) if not vote),
             expires_in_ms=left_ms if state["state"] == "open" else UNSET,
         )
@@ -216,10 +219,10 @@ async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: 
     result = context.record_change(change)
     if result.state != "open" or not request.timeout_ms:
         return result
-    found = await _wait(request, context, votes, waits)
+    latest = await _wait(request, context, votes, waits)
     return VoteResult(
         voted=result.voted,
-        **{name: getattr(found, name) for name in VoteState.__struct_fields__},
+        **{name: getattr(latest, name) for name in VoteState.__struct_fields__},
     )
 
 
@@ -238,15 +241,15 @@ async def list_(request: EmptyRequest, context: Context, votes: VoteTable) -> Vo
 async def _wait(request: VoteIdRequest, context: Context, votes: VoteTable, waits: EventWaits) -> Vote:
     """Return a vote when it has ended, or as it is after the timeout of the request."""
     read = partial(votes.read, context.workspace, context.given_ms, request.decision)
-    found = AwaitedState(
+    ended = AwaitedState(
         request.decision,
         ENDS,
         read,
-        is_final=lambda found: found.state != "open",
-        changes_in_s=lambda found: found.deadline_s,
+        is_final=lambda current: current.state != "open",
+        changes_in_s=lambda current: current.deadline_s,
         name=f"vote {request.decision}",
     )
-    return await waits.wait(context, found, request.timeout_ms / 1000)
+    return await waits.wait(context, ended, request.timeout_ms / 1000)
 
 
 COMMANDS = (vote, status, list_)

@@ -6,29 +6,39 @@
 -- `items` (MessagePack) are JSON texts. The first one has the number `first` in the batch. Without a `method` they
 -- count as processed by `actor`. Returns the position of the last event, or '' without one. Items that were added
 -- before are ignored.
-local BATCHES_MAX, BYTES_MAX, PART_BYTES, PART = 10000, 67108864, 100, 'part:' .. first
+local BATCHES_MAX = 10000
+local BYTES_MAX = 67108864
+local PART_BYTES = 100 -- the memory for the digest of one call's items
+local PUSH_MAX = 1000 -- unpack() cannot return an unlimited number of values
+local PART = 'part:' .. first -- the field with that digest
 delete_expired_batches() -- first, because their memory counts towards the limits
-total, first, items = tonumber(total), tonumber(first), cmsgpack.unpack(items)
+total = tonumber(total)
+first = tonumber(first)
+items = cmsgpack.unpack(items)
 local old = redis.call('HMGET', k_batch(id), 'method', 'role', 'total', 'received', 'state', PART, 'member')
-local is_new, received = not old[1], tonumber(old[4] or 0)
+local old_method, old_role, old_total, old_received, state, old_digest, old_member = unpack(old)
+local is_new = not old_method
+local received = tonumber(old_received or 0)
 if not is_new then
-  if old[1] ~= method or tonumber(old[3]) ~= total or first < received and old[6] ~= digest then
+  local has_other_items = first < received and old_digest ~= digest
+  if old_method ~= method or tonumber(old_total) ~= total or has_other_items then
     return refuse(CONFLICT, 'a batch with this id has another method or other items; use another id', 'reason', 'batch')
   end
-  if old[6] then return '' end
-  if old[2] ~= role or (old[7] or '') ~= calling_member() then
-    return refuse(UNAUTHORIZED, 'the batch belongs to another person, or a caller with other rights; use another id')
+  if old_digest then return '' end -- a repeated call
+  if old_role ~= role or (old_member or '') ~= calling_member() then
+    return refuse(UNAUTHORIZED, 'the batch belongs to another user, or a caller with other rights; use another id')
   end
-  if old[5] ~= 'receiving' then
-    return refuse(CONFLICT, 'the batch is ' .. old[5] .. '; use another id', 'state', old[5])
+  if state ~= 'receiving' then
+    return refuse(CONFLICT, 'the batch is ' .. state .. '; use another id', 'state', state)
   end
 end
 if first > received then
   return refuse(CONFLICT, 'the server has ' .. received .. ' items of the batch; send the next ones first',
     'received', received)
 end
+local items_to_store = method == '' and {} or items
 local bytes = 0
-for _, item in ipairs(method == '' and {} or items) do bytes = bytes + #item end
+for _, item in ipairs(items_to_store) do bytes = bytes + #item end
 if (redis.call('HGET', k_meta, 'batchBytes') or 0) + bytes > BYTES_MAX then
   return refuse(LIMIT, 'the batches of the workspace have more than 64 MiB; retry when one has ended',
     'reason', 'bytes', 'limit', BYTES_MAX)
@@ -44,10 +54,10 @@ if is_new then
     'state', 'receiving', 'createdMs', now_ms, 'member', calling_member())
   position = emit('batch.created', id, cjson.encode({batchId = id, method = method, items = tonumber(total)}))
 end
-for i = 1, method == '' and 0 or #items, 1000 do
-  redis.call('RPUSH', k_batchitems(id), unpack(items, i, math.min(i + 999, #items)))
+for i = 1, #items_to_store, PUSH_MAX do
+  redis.call('RPUSH', k_batchitems(id), unpack(items_to_store, i, math.min(i + PUSH_MAX - 1, #items_to_store)))
 end
-add_bytes(id, bytes + PART_BYTES) -- with the hash of the part, which is kept
+add_bytes(id, bytes + PART_BYTES)
 redis.call('HINCRBY', k_batch(id), 'itemBytes', bytes)
 received = first + #items
 redis.call('HSET', k_batch(id), 'received', received, PART, digest)

@@ -5,33 +5,34 @@
 -- uses  refuse once clock batch event
 -- KEYS  batch batchitems batchclaims batchwork batchfailures
 -- ARGV  given_ms actor meta id claim failures
--- `claim` is that of the processed items, '' for none. `failures` (MessagePack) is a list of {number of the item,
+-- `claim` is the claim on the processed items, '' for none. `failures` (MessagePack) is a list of {number of the item,
 -- failure as JSON}.
 -- Returns {claim, item, ...}; {''} if all items are claimed, and {} after the end of the batch.
 -- A repeated item has no second effect as long as the store keeps its idempotency key. The items of a claim that
 -- expires later are not repeated: they have failed with an unknown outcome.
 
--- Claims on items of a batch, and the leases of their processors.
--- Defines read_claim(claim) -> first item,
--- last item, since_ms; end_claim(id, claim, failures), which ignores a claim that another processor has taken over; and
--- fail_claim(id, claim), which ends a claim that nobody can repeat.
 local UNKNOWN = ',"code":-32004,"message":"the server stopped while it processed the item","outcome":"unknown"}'
+
+-- A claim is the text "serial first last since_ms". Returns its first and last item, and when they were first claimed.
 local function read_claim(claim)
   local first, last, since_ms = string.match(claim, '^%d+ (%d+) (%d+) (%d+)$')
   return tonumber(first), tonumber(last), tonumber(since_ms)
 end
 
+-- Counts the items of a claim as done, and stores their failures. Ignores a claim that was taken over.
 local function end_claim(id, claim, failures)
   if redis.call('ZREM', k_batchclaims(id), claim) == 0 then return end
   local first, last = read_claim(claim)
   redis.call('HINCRBY', k_batch(id), 'done', last - first + 1)
   redis.call('HINCRBY', k_batch(id), 'failed', #failures)
-  for _, each in ipairs(failures) do
-    redis.call('ZADD', k_batchfailures(id), each[1], each[2])
-    add_bytes(id, #each[2])
+  for _, failure in ipairs(failures) do
+    local index, json = unpack(failure)
+    redis.call('ZADD', k_batchfailures(id), index, json)
+    add_bytes(id, #json)
   end
 end
 
+-- Ends a claim that is too old to repeat. All of its items fail with an unknown outcome.
 local function fail_claim(id, claim)
   local first, last = read_claim(claim)
   local failures = {}
@@ -39,10 +40,17 @@ local function fail_claim(id, claim)
   end_claim(id, claim, failures)
 end
 
-local ITEMS_MAX, BYTES_MAX, REPEATED_MS, FULL_REPEATED_MS = 20, 1048576, 82800000, 110000
+local ITEMS_MAX = 20
+local BYTES_MAX = 1048576
+local REPEATED_MS = 82800000 -- 23 hours, for which the idempotency keys of items are certain to exist
+local FULL_REPEATED_MS = 110000 -- the same in a workspace that deletes its keys early
+
+-- Returns the items from `first` to `last` that fit in BYTES_MAX. The first one always counts as fitting.
 local function read_items(first, last)
-  local items, bytes = {}, 0
-  for _, item in ipairs(first <= last and redis.call('LRANGE', k_batchitems(id), first, last) or {}) do
+  if first > last then return {} end
+  local items = {}
+  local bytes = 0
+  for _, item in ipairs(redis.call('LRANGE', k_batchitems(id), first, last)) do
     bytes = bytes + #item
     if bytes > BYTES_MAX and items[1] then break end -- never in an expired claim, which had the same limit
     items[#items + 1] = item
@@ -56,12 +64,17 @@ if state ~= 'processing' then return {} end
 
 end_claim(id, claim, cmsgpack.unpack(failures))
 local expired = first_expired(k_batchclaims(id))
-if expired and now_ms - select(3, read_claim(expired)) > (has_too_many_keys() and FULL_REPEATED_MS or REPEATED_MS) then
-  fail_claim(id, expired)
-  expired = nil
+if expired then
+  local _, _, claimed_ms = read_claim(expired)
+  local repeatable_ms = has_too_many_keys() and FULL_REPEATED_MS or REPEATED_MS
+  if now_ms - claimed_ms > repeatable_ms then
+    fail_claim(id, expired)
+    expired = nil
+  end
 end
 local total, next_item, done, failed = unpack(redis.call('HMGET', k_batch(id), 'total', 'next', 'done', 'failed'))
-total, next_item = tonumber(total), tonumber(next_item or 0)
+total = tonumber(total)
+next_item = tonumber(next_item or 0)
 redis.call('HSET', k_batch(id), 'processor', actor)
 if tonumber(done or 0) == total then
   end_batch(id, 'completed')
@@ -76,7 +89,9 @@ if next_item > 0 and not had_processor then
 end
 
 -- An expired claim is repeated before further items are claimed.
-local first, last, since_ms = next_item, math.min(next_item + ITEMS_MAX, total) - 1, now_ms
+local first = next_item
+local last = math.min(next_item + ITEMS_MAX, total) - 1
+local since_ms = now_ms
 if expired then first, last, since_ms = read_claim(expired) end
 local items = read_items(first, last)
 if not items[1] then return {''} end

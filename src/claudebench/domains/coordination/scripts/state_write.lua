@@ -8,11 +8,11 @@
 -- only be replaced by another one. Returns {position, version}. New keys continue the versions of deleted ones, so that
 -- a version never belongs to two values of a key.
 local KEYS_MAX = 10000
-local former = redis.call('HMGET', k_state(key), 'version', 'siblings')
-local version = tonumber(former[1] or 0)
+local old_version, old_siblings = unpack(redis.call('HMGET', k_state(key), 'version', 'siblings'))
+local version = tonumber(old_version or 0)
 if version ~= tonumber(expected_version) then
   return refuse(STALE, 'the value has changed; read it, then retry with its version', 'current', version)
-elseif siblings == '0' and (former[2] or '0') ~= '0' then
+elseif siblings == '0' and (old_siblings or '0') ~= '0' then
   return refuse(CONFLICT, 'several sites write this key; pass the name of yours as site')
 elseif version == 0 and redis.call('ZCARD', k_statekeys) >= KEYS_MAX then
   return refuse(LIMIT, 'the workspace has too many keys of shared state; delete some first',

@@ -7,8 +7,7 @@
 -- `value` is a JSON string; `electorate` and `deadline_ms` are for a new vote. `electorate` is MessagePack.
 -- Returns {position or '', 1 if the vote counts, state, votes, voters, value of the decision or ''}.
 
--- Opens a vote for a fixed set of voters.
--- Defines open_vote(decision, voters, deadline_ms) -> error or nil.
+-- Opens a vote for a fixed set of voters. Returns an error, or nil.
 local VOTES_MAX = 10000
 local function open_vote(decision, voters, deadline_ms)
   end_overdue_votes()
@@ -20,7 +19,10 @@ local function open_vote(decision, voters, deadline_ms)
   end
   if not voters[1] then voters = live_workers() end
   local votes = {}
-  for _, i in ipairs(voters) do votes[#votes + 1], votes[#votes + 2] = i, '' end
+  for _, i in ipairs(voters) do
+    votes[#votes + 1] = i
+    votes[#votes + 1] = ''
+  end
   redis.call('HSET', k_voters(decision), unpack(votes))
   redis.call('HSET', k_vote(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', #voters)
   redis.call('ZADD', k_votes, now_ms + deadline_ms, decision)
@@ -40,12 +42,15 @@ if not vote then return refuse(CONFLICT, actor .. ' is not a voter; the voters w
 if vote ~= '' and vote ~= value then
   return refuse(CONFLICT, actor .. ' has voted for another value, and a vote is final', 'vote', cjson.decode(vote))
 end
+-- `most` counts the votes for the leading value, and `same` the votes for the actor's value.
 local state, votes, voters, decided, most, same =
   unpack(redis.call('HMGET', k_vote(decision), 'state', 'votes', 'voters', 'value', 'most', '=' .. value))
-votes, voters = tonumber(votes), tonumber(voters)
+votes = tonumber(votes)
+voters = tonumber(voters)
 if vote ~= '' or state ~= 'open' then return {'', vote ~= '' and 1 or 0, state, votes, voters, decided or ''} end
 
-votes, same = votes + 1, (same or 0) + 1
+votes = votes + 1
+same = (same or 0) + 1
 most = math.max(most, same)
 redis.call('HSET', k_voters(decision), actor, value)
 redis.call('HSET', k_vote(decision), 'votes', votes, 'most', most, '=' .. value, same)
@@ -53,7 +58,8 @@ local position = emit('vote.cast', decision,
   '{"decision":"' .. decision .. '","instanceId":"' .. actor .. '","value":' .. value .. '}')
 local majority = math.floor(voters / 2) + 1
 if same >= majority then
-  state, decided = 'decided', value
+  state = 'decided'
+  decided = value
   redis.call('HSET', k_vote(decision), 'value', value)
   position = emit('vote.decided', decision, '{"value":' .. value .. ',' .. end_vote(decision, state):sub(2))
 elseif most + voters - votes < majority then

@@ -12,7 +12,8 @@ end
 
 local function delete_expired_batches()
   local expired = redis.call('ZRANGEBYSCORE', k_batches, '-inf', now_ms, 'LIMIT', 0, 2)
-  for _, id in ipairs(expired[1] and may_expire() and expired or {}) do
+  if not expired[1] or not may_expire() then return end
+  for _, id in ipairs(expired) do
     add_bytes(id, 0 - (redis.call('HGET', k_batch(id), 'bytes') or 0))
     redis.call('UNLINK', k_batch(id), k_batchitems(id), k_batchfailures(id))
     redis.call('ZREM', k_batches, id)
