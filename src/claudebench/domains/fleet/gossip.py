@@ -172,12 +172,13 @@ async def report(request: GossipReport, context: Context, gossip: GossipStore, s
     """Report which servers and instances you reach. A report is valid for 2 seconds, so send one per second."""
     if request.observer in servers.known:
         raise InvalidParams(f"{request.observer} is a server, which sends its own reports; use your instance id")
-    views = [
-        SubjectView(each.subject, each.status == "reachable")
-        if each.subject in servers.known
-        else SubjectView(context.identity.full_name(each.subject), each.status == "reachable", each.incarnation)
-        for each in request.views
-    ]
+    views = []
+    for reported in request.views:
+        is_reached = reported.status == "reachable"
+        if reported.subject in servers.known:
+            views.append(SubjectView(reported.subject, is_reached))
+        else:
+            views.append(SubjectView(context.identity.full_name(reported.subject), is_reached, reported.incarnation))
     origin = context.origin(request.observer)
     await gossip.report(origin, origin.actor, views)
     return GossipAccepted(accepted=True)
@@ -196,39 +197,45 @@ async def view(request: EmptyRequest, context: Context, gossip: GossipStore, ser
         reports |= {name: views for name, views in server_reports.items() if name in servers.known}
     members = list_members(reports, servers.known)
     return GossipView(
-        servers=[each for each in members if each.id in servers.known],
-        instances=[each for each in members if each.id not in servers.known],
-        partitions=[PartitionState(iso(each.since_ms), each.sides) for each in partitions if each.sides],
-        converged=all(each.status != "disputed" for each in members),
+        servers=[member for member in members if member.id in servers.known],
+        instances=[member for member in members if member.id not in servers.known],
+        partitions=[
+            PartitionState(iso(partition.since_ms), partition.sides) for partition in partitions if partition.sides
+        ],
+        converged=all(member.status != "disputed" for member in members),
     )
 
 
 def list_members(reports: Reports, servers: Mapping[str, ServerInfo]) -> list[FleetMember]:
     """Return all servers, observers and subjects. Only the views of the newest incarnation of a subject count."""
-    views = [(observer, view) for observer, each in reports.items() for view in each]
+    views = [(observer, view) for observer, observer_views in reports.items() for view in observer_views]
     newest: dict[str, int] = {}
     for _, view in views:
         newest[view.subject] = max(view.incarnation, newest.get(view.subject, 1))
-    observers: dict[str, dict[bool, list[str]]] = defaultdict(lambda: {True: [], False: []})
+    reached_by = defaultdict[str, list[str]](list)
+    missed_by = defaultdict[str, list[str]](list)
     for observer, view in views:
         if view.incarnation == newest[view.subject]:
-            observers[view.subject][view.is_reached].append(observer)
+            observers = reached_by if view.is_reached else missed_by
+            observers[view.subject].append(observer)
     return [
         FleetMember(
             name,
-            _status(bool(observers[name][True]), bool(observers[name][False])),
+            _status(reached_by[name], missed_by[name]),
             newest.get(name, 1),
-            sorted(observers[name][False])[:NAMES_MAX],
+            sorted(missed_by[name])[:NAMES_MAX],
             servers[name].url if name in servers else UNSET,
         )
         for name in sorted(servers.keys() | reports.keys() | newest.keys())
     ]
 
 
-def _status(is_reached: bool, is_lost: bool) -> ReachStatus:  # noqa: FBT001
-    if is_reached and is_lost:
+def _status(reached_by: list[str], missed_by: list[str]) -> ReachStatus:
+    if reached_by and missed_by:
         return "disputed"
-    return "reachable" if is_reached else "unreachable" if is_lost else "unknown"
+    if reached_by:
+        return "reachable"
+    return "unreachable" if missed_by else "unknown"
 
 
 COMMANDS = (report, view)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 TOPIC = "probe"
 PROBE_EVERY_S = 0.2
-PROBES = 3
+PROBES = 3  # servers that are probed in each period
 REPORT_EVERY_S = 1.0
 REPORT_LOST_EVERY_S = 0.25
 STEP_S = 0.15  # of waiting for a reply
@@ -40,7 +40,7 @@ REQUEST_EVERY_S = 1.0
 
 @dataclass(slots=True)
 class ProbedServer:
-    """`is_reached` is None if the server was never reached, or if another one answers at its URL."""
+    """Another server's probe state. `is_reached` is None if it was never reached, or a third one answers at its URL."""
 
     name: str
     connection: PingConnection
@@ -92,6 +92,7 @@ class ServerProbes:
         )
 
     def _update_others(self) -> None:
+        """Start tracking the servers that have joined, and forget those that have left."""
         running = {
             name: info.url for name, info in self.servers.known.items() if info.url and name != self.servers.name
         }
@@ -101,6 +102,7 @@ class ServerProbes:
             self.others[name] = ProbedServer(name, PingConnection(running[name]))
 
     def _next_servers(self) -> list[ProbedServer]:
+        """Return the next servers to probe. Each round visits all of them in random order."""
         if not self._round:
             self._round = random.sample(sorted(self.others), len(self.others))
         names = self._round[:PROBES]
@@ -108,6 +110,7 @@ class ServerProbes:
         return [self.others[name] for name in names if name in self.others]
 
     async def _probe(self, server: ProbedServer) -> None:
+        """Ping a server and record the result. If it has changed, report it soon and let all servers probe it."""
         if server.is_probing:
             return
         server.is_probing = True
@@ -121,7 +124,8 @@ class ServerProbes:
         if name and not is_reached:  # its URL leads to another server, for example through a load balancer
             server.is_reached = None
         elif server.is_reached is None:
-            server.is_reached = is_reached or None
+            if is_reached:  # a server that was never reached stays unknown
+                server.is_reached = True
         elif server.is_reached != is_reached:
             server.is_reached = is_reached
             self._report_at_s = 0.0
@@ -131,7 +135,8 @@ class ServerProbes:
         """Return the name of the server that answers at the URL, or '' if none does in time."""
         reply = asyncio.create_task(server.connection.ping())
         try:
-            for step in range(1, LOST_AFTER_STEPS + 1):  # steps, because a pause of this process delays no reply
+            # Count short waits instead of setting one deadline, so that a pause of this process is not a timeout.
+            for step in range(1, LOST_AFTER_STEPS + 1):
                 await asyncio.wait((reply,), timeout=STEP_S)
                 if reply.done():
                     return reply.result()
@@ -150,14 +155,18 @@ class ServerProbes:
                 await self.servers.notify(TOPIC, server.name.encode())
 
     async def _on_request(self, data: bytes) -> bytes:
+        """Probe the server named in `data`, at another server's request."""
         if server := self.others.get(data.decode()):
             server.requested_s = monotonic()
             await self._probe(server)
         return b""
 
     async def _report(self) -> None:
+        """Send the probe results to the store, and read the current partition."""
         views = [
-            SubjectView(each.name, each.is_reached) for each in self.others.values() if each.is_reached is not None
+            SubjectView(server.name, server.is_reached)
+            for server in self.others.values()
+            if server.is_reached is not None
         ]
         is_complete = all(view.is_reached for view in views)
         self._report_at_s = monotonic() + (REPORT_EVERY_S if is_complete else REPORT_LOST_EVERY_S)

@@ -6,5 +6,5 @@
 -- ARGV  given_ms actor meta
 -- Returns {has_event, sinceMs, sides, observer, views, ...}.
 local reply = settle_partition()
-for _, each in ipairs(redis.call('HGETALL', k_reports)) do reply[#reply + 1] = each end
+for _, value in ipairs(redis.call('HGETALL', k_reports)) do reply[#reply + 1] = value end
 return reply

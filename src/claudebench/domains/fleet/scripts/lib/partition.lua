@@ -2,10 +2,8 @@
 -- uses  clock event
 -- KEYS  reports reportage lost partition
 
--- Deletes the expired reports of observers, and reads the others.
--- Defines REPORT_MS, the time for which a report is valid; expire_reports(); and load_reports() -> {observer, ...} in
--- order, and their views of the newest incarnation of each subject: {observer, subject, is_reached}.
-local REPORT_MS = 2000
+local REPORT_MS = 2000 -- how long a report is valid
+
 local function expire_reports()
   local latest_ms = string.format('(%d', now_ms + REPORT_MS)  -- a report is later if the clock was set back
   for _, range in ipairs({{'-inf', now_ms}, {latest_ms, '+inf'}}) do
@@ -16,8 +14,13 @@ local function expire_reports()
     end
   end
 end
+
+-- Returns the sorted observers, and their views of each subject's newest incarnation: {observer, subject, is_reached}.
 local function load_reports()
-  local observers, views, newest, current = redis.call('HKEYS', k_reports), {}, {}, {}
+  local observers = redis.call('HKEYS', k_reports)
+  local views = {}
+  local newest = {}
+  local current = {}
   table.sort(observers)
   for _, observer in ipairs(observers) do
     for _, view in ipairs(cmsgpack.unpack(redis.call('HGET', k_reports, observer))) do
@@ -26,7 +29,10 @@ local function load_reports()
       views[#views + 1] = {observer, subject, is_reached, incarnation}
     end
   end
-  for _, view in ipairs(views) do if view[4] == newest[view[2]] then current[#current + 1] = view end end
+  for _, view in ipairs(views) do
+    local _, subject, _, incarnation = unpack(view)
+    if incarnation == newest[subject] then current[#current + 1] = view end
+  end
   return observers, current
 end
 
@@ -34,14 +40,20 @@ end
 -- An observer and a subject are connected if one reaches the other and neither reports the opposite. All that are
 -- connected, also through others, are on one side. A side is cut off if somebody on it does not reach somebody on
 -- another side.
--- Defines find_sides() -> {{observer, ...}, ...}: the sides that are cut off.
+-- Returns the sides that are cut off, as {{observer, ...}, ...}. The algorithm is union-find: `parent` links the
+-- members of a side into a tree, whose root identifies the side.
 local function find_sides()
   if redis.call('EXISTS', k_lost) == 0 then return {} end
   local observers, views = load_reports()
-  local parent, is_lost, is_cut = {}, {}, {}  -- a side is a tree; its root stands for it
-  local function root(each)
-    while parent[each] ~= each do parent[each] = parent[parent[each]]; each = parent[each] end
-    return each
+  local parent = {}
+  local is_lost = {}
+  local is_cut = {}
+  local function root(node)
+    while parent[node] ~= node do
+      parent[node] = parent[parent[node]] -- shortens the path for later calls
+      node = parent[node]
+    end
+    return node
   end
   for _, observer in ipairs(observers) do parent[observer] = observer end
   for _, view in ipairs(views) do
@@ -58,35 +70,44 @@ local function find_sides()
   for _, view in ipairs(views) do
     local observer, subject, is_reached = unpack(view)
     if not is_reached and parent[subject] and root(observer) ~= root(subject) then
-      is_cut[root(observer)], is_cut[root(subject)] = true, true
+      is_cut[root(observer)] = true
+      is_cut[root(subject)] = true
     end
   end
-  local sides, side_of = {}, {}
+  local sides = {}
+  local side_of = {}
   for _, observer in ipairs(observers) do
-    local at = root(observer)
-    if is_cut[at] then
-      if not side_of[at] then side_of[at] = {}; sides[#sides + 1] = side_of[at] end
-      table.insert(side_of[at], observer)
+    local side = root(observer)
+    if is_cut[side] then
+      if not side_of[side] then
+        side_of[side] = {}
+        sides[#sides + 1] = side_of[side]
+      end
+      table.insert(side_of[side], observer)
     end
   end
   return sides
 end
 
--- The state of the partition of a workspace, with an event for its begin and one for its end.
+-- Updates the partition state of a workspace, with an event when a partition begins and when it ends.
 -- Sides are cut off -> after REPORT_MS, partition.detected -> all are connected -> after HEAL_AFTER_MS,
 -- partition.healed. An observer that died is no partition: after REPORT_MS, its last report has expired.
--- Defines settle_partition() -> {has_event, since_ms, sides (JSON)}; since_ms is 0 unless a partition was detected.
-local CHECK_EVERY_MS, HEAL_AFTER_MS = 250, 1000
+-- Returns {has_event, since_ms, sides (JSON)}; since_ms is 0 unless a partition was detected.
+local CHECK_EVERY_MS = 250
+local HEAL_AFTER_MS = 1000
 local function settle_partition()
-  local kept = redis.call('HMGET', k_partition, 'sinceMs', 'sides', 'detected', 'joinedMs', 'checkedMs')
-  local since_ms, sides, is_detected = math.min(kept[1] or now_ms, now_ms), kept[2] or '[]', kept[3] == '1'
+  local stored_since_ms, stored_sides, detected, stored_joined_ms, checked_ms =
+    unpack(redis.call('HMGET', k_partition, 'sinceMs', 'sides', 'detected', 'joinedMs', 'checkedMs'))
+  local since_ms = math.min(stored_since_ms or now_ms, now_ms)
+  local sides = stored_sides or '[]'
+  local is_detected = detected == '1'
   local function payload() return string.format('{"sinceMs":%d,"sides":%s}', since_ms, sides) end
-  if math.abs(now_ms - (kept[5] or 0)) < CHECK_EVERY_MS then return {0, is_detected and since_ms or 0, sides} end
+  if math.abs(now_ms - (checked_ms or 0)) < CHECK_EVERY_MS then return {0, is_detected and since_ms or 0, sides} end
   expire_reports()
   if redis.call('EXISTS', k_reports) == 1 then redis.call('HSET', k_partition, 'checkedMs', now_ms) end
-  local found = find_sides()
-  if #found > 0 then
-    sides = cjson.encode(found)
+  local cut_off = find_sides()
+  if #cut_off > 0 then
+    sides = cjson.encode(cut_off)
     redis.call('HSET', k_partition, 'sinceMs', since_ms, 'sides', sides)
     redis.call('HDEL', k_partition, 'joinedMs')
     if is_detected then return {0, since_ms, sides} end
@@ -95,7 +116,7 @@ local function settle_partition()
     emit('partition.detected', 'fleet', payload())
     return {1, since_ms, sides}
   end
-  local joined_ms = math.min(kept[4] or now_ms, now_ms)
+  local joined_ms = math.min(stored_joined_ms or now_ms, now_ms)
   if is_detected and now_ms - joined_ms < HEAL_AFTER_MS then
     redis.call('HSET', k_partition, 'joinedMs', joined_ms)
     return {0, since_ms, sides}
