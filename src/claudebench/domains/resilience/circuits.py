@@ -74,6 +74,7 @@ async def reset(
 
 
 async def _check_circuit(name: str, context: Context, service: ResilienceService, circuits: CircuitStore) -> str:
+    """Return `name` if it is a circuit that the operator can open or close. Otherwise raise NotFound or Conflict."""
     if name == STORE:
         raise Conflict("the circuit 'store' is the connection to the store; it closes as soon as the store replies")
     breakers = {command: enforcer.policy.breaker for command, enforcer in service.enforcers.items()}
@@ -83,9 +84,9 @@ async def _check_circuit(name: str, context: Context, service: ResilienceService
     if name in breakers and breakers[name] is None:
         raise NotFound(f"{name} has no circuit, because refusing its calls would do harm")
     # If the key of a breaker is a function, its circuits are only known while they have failures.
-    listed = [each.name for each in (await circuits.list(context.workspace)).circuits]
+    listed = [circuit.name for circuit in (await circuits.list(context.workspace)).circuits]
     if name not in listed:
-        known = [*listed, *(each for each in names if isinstance(each, str))]
+        known = [*listed, *(key for key in names if isinstance(key, str))]
         raise NotFound(f"there is no circuit {name!r}", nearest=nearest(name, known))
     return name
 

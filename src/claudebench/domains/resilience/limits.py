@@ -46,9 +46,9 @@ CALLERS_SHOWN = 10
 
 def parse_rate(text: str) -> tuple[int, float]:
     """Return the calls and the seconds of a rate such as `100/m`."""
-    found = _RATE.fullmatch(text)
-    assert found
-    calls, count, unit = found.groups()
+    match = _RATE.fullmatch(text)
+    assert match
+    calls, count, unit = match.groups()
     return int(calls), float(count or 1) * UNITS_S[unit]
 
 
@@ -70,7 +70,8 @@ class LimitOverrides:
         Raises:
             LimitReached: 10,000 limits are set.
         """
-        limit = "" if rate == DEFAULT else f"{rate} {burst} {'command' if shared else ''}"
+        key = "command" if shared else ""
+        limit = "" if rate == DEFAULT else f"{rate} {burst} {key}"
         await self.connection.run(SET, NO_WORKSPACE, f"{workspace} {command}", limit)
 
     async def refresh(self) -> None:
@@ -84,20 +85,23 @@ class LimitOverrides:
                 self._version = version.decode()
 
     def _apply(self, stored: list[bytes]) -> None:
-        found: defaultdict[str, dict[str, tuple[RateLimit, ...]]] = defaultdict(dict)
+        """Replace the overrides of all commands. In `stored`, "workspace command" alternates with its limit."""
+        overrides: defaultdict[str, dict[str, tuple[RateLimit, ...]]] = defaultdict(dict)
         for name, limit in zip(stored[::2], stored[1::2], strict=True):
             workspace, _, command = name.decode().partition(" ")
             if command in self.service.enforcers:
-                found[command][workspace] = self._parse(command, limit.decode())
+                overrides[command][workspace] = self._parse(command, limit.decode())
         for command, enforcer in self.service.enforcers.items():
-            enforcer.demands.overrides = found[command]
+            enforcer.demands.overrides = overrides[command]
 
     def _parse(self, command: str, limit: str) -> tuple[RateLimit, ...]:
+        """Parse a stored limit, "rate burst key". Without a key, calls are grouped as in the declared limit."""
         rate, burst, key = limit.split(" ")
         if rate == OFF:
             return ()
         declared = self.service.enforcers[command].policy.rates
-        return (RateLimit(*parse_rate(rate), int(burst), key or (declared[0].key if declared else "caller")),)
+        default_key = declared[0].key if declared else "caller"
+        return (RateLimit(*parse_rate(rate), int(burst), key or default_key),)
 
     async def follow(self) -> None:
         """Apply changes that were made on any server, until cancelled."""
@@ -116,8 +120,8 @@ async def list_limits(request: model.LimitList, context: Context, service: Resil
     The commands that refused most calls come first, then those whose limit was set by the operator.
     """
     names = [_check_command(request.command, service)] if request.command else sorted(service.enforcers)
-    commands = [_command_limits(service.enforcers[each], context.workspace) for each in names]
-    commands.sort(key=lambda each: (-sum(each.refused.values()), each.source != "operator"))
+    commands = [_command_limits(service.enforcers[name], context.workspace) for name in names]
+    commands.sort(key=lambda command: (-sum(command.refused.values()), command.source != "operator"))
     return model.LimitPage(service.has_limits, commands)
 
 
@@ -135,8 +139,8 @@ def _command_limits(enforcer: PolicyEnforcer, workspace: str) -> model.CommandLi
     return model.CommandLimits(
         command=enforcer.name,
         limits=[
-            model.LimitRule(each.rate, each.burst, each.key if isinstance(each.key, str) else "key")
-            for each in enforcer.demands.overrides.get(workspace, enforcer.policy.rates)
+            model.LimitRule(limit.rate, limit.burst, limit.key if isinstance(limit.key, str) else "key")
+            for limit in enforcer.demands.overrides.get(workspace, enforcer.policy.rates)
         ],
         source="operator" if is_set else "default",
         refused=dict(refused[:CALLERS_SHOWN]),

@@ -30,7 +30,7 @@ Rate = Annotated[
 
 
 class LimitSet(msgspec.Struct, forbid_unknown_fields=True):
-    """limit.set."""
+    """A request to set a command's rate limit."""
 
     command: CommandName
     rate: Rate
@@ -44,13 +44,13 @@ class LimitSet(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class LimitList(msgspec.Struct, forbid_unknown_fields=True):
-    """limit.list."""
+    """A request for the rate limits of one command, or of all."""
 
     command: CommandName | None = None
 
 
 class LimitRule(msgspec.Struct):
-    """At most `rate` calls on average, and `burst` at once. `key` is `caller` if this applies to each caller."""
+    """A rate limit: `rate` calls on average, and `burst` at once. `key` is `caller` if it applies to each caller."""
 
     rate: str
     burst: int
@@ -71,7 +71,7 @@ class CommandLimits(msgspec.Struct, rename="camel"):
 
 
 class LimitPage(msgspec.Struct):
-    """`enabled` is false if this server runs with `--limits off`, and so applies none of these limits."""
+    """The rate limits of commands. `enabled` is false if this server runs with `--limits off` and applies none."""
 
     enabled: bool
     commands: list[CommandLimits]
@@ -83,11 +83,11 @@ CircuitName = Annotated[
 
 
 class CircuitList(msgspec.Struct, forbid_unknown_fields=True):
-    """circuit.list."""
+    """A request to list circuits."""
 
 
 class CircuitTrip(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """circuit.trip."""
+    """A request to open a circuit."""
 
     circuit: CircuitName
     for_ms: Annotated[
@@ -96,7 +96,7 @@ class CircuitTrip(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class CircuitReset(msgspec.Struct, forbid_unknown_fields=True):
-    """circuit.reset."""
+    """A request to close a circuit."""
 
     circuit: CircuitName
 
