@@ -84,31 +84,33 @@ def summarise(servers: Sequence[ServerMeasurements], events: int, tasks: dict[st
     metrics = model.Metrics(
         events_processed=events,
         tasks_completed=tasks["completed"],
-        memory_usage=round(sum(each.memory_mb for each in servers), 2),
+        memory_usage=round(sum(server.memory_mb for server in servers), 2),
         tasks=tasks,
         commands=[_command_metrics(commands[name]) for name in sorted(commands)],
         scripts=[_script_metrics(scripts[key]) for key in sorted(scripts)],
-        sockets=_add_sockets([each.sockets for each in servers]),
+        sockets=_add_sockets([server.sockets for server in servers]),
     )
-    if (mean_ms := _merge(each.latency for server in servers for each in server.commands).mean_ms()) is not None:
+    mean_ms = _merge(command.latency for server in servers for command in server.commands).mean_ms()
+    if mean_ms is not None:
         metrics.average_latency = mean_ms
     return metrics
 
 
 def _merge(counts: Iterable[HistogramCounts]) -> Histogram:
     merged = Histogram()
-    for each in counts:
-        merged.add(each)
+    for histogram in counts:
+        merged.add(histogram)
     return merged
 
 
 def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics:
-    latency = _merge(each.latency for each in servers)
+    """Combine the measurements of one command from several servers."""
+    latency = _merge(server.latency for server in servers)
     errors = Counter[int]()
     refused = Counter[str]()
-    for each in servers:
-        errors.update(each.errors)
-        refused.update(each.refused)
+    for server in servers:
+        errors.update(server.errors)
+        refused.update(server.refused)
     return model.CommandMetrics(
         command=servers[0].command,
         pattern=servers[0].pattern,
@@ -122,7 +124,7 @@ def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics
 
 def _script_metrics(servers: list[ScriptMeasurements]) -> model.ScriptMetrics:
     script = servers[0]
-    latency = _merge(each.latency for each in servers)
+    latency = _merge(server.latency for server in servers)
     return model.ScriptMetrics(
         script.script,
         script.sha,
@@ -135,6 +137,7 @@ def _script_metrics(servers: list[ScriptMeasurements]) -> model.ScriptMetrics:
 
 
 def _add_sockets(servers: list[model.SocketMetrics]) -> model.SocketMetrics:
+    """Add up each socket counter over the servers."""
     return model.SocketMetrics(*(sum(map(attrgetter(name), servers)) for name in model.SocketMetrics.__struct_fields__))
 
 
@@ -177,13 +180,15 @@ class MetricsCollector:
             self.connection.idle.wake()
             raise
         self.connection.idle.observe(infos, requested_s)
-        self.durability, self.eviction_problem = describe_loss(self.settings, infos), find_eviction(infos)
-        info = max(infos, key=lambda each: int(each["used_memory"]) / (int(each.get("maxmemory", 0)) or 2**64))
+        self.durability = describe_loss(self.settings, infos)
+        self.eviction_problem = find_eviction(infos)
+        fullest = max(infos, key=_used_share)
         was_low = self.is_memory_low
-        self.memory_bytes, self.memory_max_bytes = int(info["used_memory"]), int(info.get("maxmemory", 0))
-        self.has_aof = all(each.get("aof_enabled") == "1" for each in infos)
+        self.memory_bytes = int(fullest["used_memory"])
+        self.memory_max_bytes = int(fullest.get("maxmemory", 0))
+        self.has_aof = all(info.get("aof_enabled") == "1" for info in infos)
         self.is_aof_ok = all(
-            each.get(f"aof_last_{kind}_status") != "err" for each in infos for kind in ("write", "bgrewrite")
+            info.get(f"aof_last_{kind}_status") != "err" for info in infos for kind in ("write", "bgrewrite")
         )
         if self.is_memory_low != was_low:
             message = "the store is almost full: raise max_memory or delete data"
@@ -251,6 +256,12 @@ class MetricsCollector:
         return self._command_infos
 
 
+def _used_share(info: dict[str, str]) -> float:
+    """Return how full a store node is, from its INFO. A node without a memory limit counts as almost empty."""
+    limit_bytes = int(info.get("maxmemory", 0)) or 2**64
+    return int(info["used_memory"]) / limit_bytes
+
+
 def resident_mb() -> float:
     """Return the resident memory of this process in units of 2^20 bytes."""
     import psutil  # noqa: PLC0415 - importing it at start would take 15 ms
@@ -288,15 +299,17 @@ _decode = msgspec.msgpack.Decoder(ServerMeasurements).decode
 
 
 async def measure_fleet(
-    servers: Servers, own: ServerMeasurements, context: Context, timeout_s: float, server: str = ""
+    servers: Servers, local: ServerMeasurements, context: Context, timeout_s: float, server: str = ""
 ) -> tuple[list[ServerMeasurements], model.FleetMetrics]:
-    """Return the measurements of each process that replies, of all servers or one, and the description of these.
+    """Collect measurements from the processes of all servers, or of `server`. Return them with a fleet summary.
+
+    `local` has the measurements of this process.
 
     Raises:
         ClaudeBenchError: the store did not reply.
     """
     replies = await servers.request(METRICS_TOPIC, b"", timeout_s, server)
-    measured = {servers.name: own}
+    measured = {servers.name: local}
     missing = set(replies.missing) - {servers.name}
     for name, data in replies.received.items():
         try:
@@ -312,9 +325,10 @@ async def measure_fleet(
 
 
 def _describe(name: str, url: str, measured: dict[str, ServerMeasurements]) -> model.MeasuredServer:
-    own = [each for process, each in measured.items() if server_of(process) == name]
-    latency = _merge(command.latency for each in own for command in each.commands)
-    row = model.MeasuredServer(name, url, latency.count, round(sum(each.memory_mb for each in own), 2))
+    """Combine the processes of the server `name` into one row."""
+    processes = [measurements for process, measurements in measured.items() if server_of(process) == name]
+    latency = _merge(command.latency for process in processes for command in process.commands)
+    row = model.MeasuredServer(name, url, latency.count, round(sum(process.memory_mb for process in processes), 2))
     if (mean_ms := latency.mean_ms()) is not None:
         row.average_latency = mean_ms
     return row
@@ -322,14 +336,15 @@ def _describe(name: str, url: str, measured: dict[str, ServerMeasurements]) -> m
 
 async def _read_backlog(context: Context) -> model.Backlog:
     backlog = await context.call("task.backlog")
-    unserved = sum(each.tasks for each in backlog.unserved)
+    unserved = sum(queue.tasks for queue in backlog.unserved)
     return model.Backlog(backlog.pending, backlog.in_progress, backlog.waiting_ms, backlog.blocked, unserved)
 
 
 async def _read_balance(context: Context) -> model.LoadBalance:
     listed = await context.call("instance.list", limit=INSTANCES_MAX)
-    held = [each.held for each in listed.instances if each.state != "OFFLINE"]
+    held = [instance.held for instance in listed.instances if instance.state != "OFFLINE"]
     count = max(len(held), 1)
     total = sum(held)
-    deviation = sum(abs(each - total / count) for each in held) / count
+    average = total / count
+    deviation = sum(abs(tasks - average) for tasks in held) / count
     return model.LoadBalance(len(held), total, max(held, default=0), round(deviation, 2))

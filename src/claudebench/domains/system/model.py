@@ -19,7 +19,9 @@ FOR_OPERATOR = "There is a problem. The operator of the server can read its deta
 
 
 class Health(msgspec.Struct, omit_defaults=True):
-    """`status` is `unhealthy` if the store does not answer, and `degraded` if any other service has a problem.
+    """The health of the server and its services.
+
+    `status` is `unhealthy` if the store does not answer, and `degraded` if any other service has a problem.
 
     `services` contains only the services that this server uses. `reasons` states, for each service with a problem, what
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
@@ -37,7 +39,7 @@ class Health(msgspec.Struct, omit_defaults=True):
 
 
 class GetWorkspace(msgspec.Struct, forbid_unknown_fields=True):
-    """workspace.get."""
+    """A request for a workspace's full name."""
 
     name: Annotated[str, Meta(min_length=1, max_length=40, description="The name, with or without the hash at its end")]
 
@@ -127,7 +129,7 @@ class PatternSwitch(EmptyRequest, kw_only=True):
 
 
 class SwitchoverResult(msgspec.Struct, rename="camel"):
-    """`reason` explains why the switchover was rolled back."""
+    """The outcome of a switchover. If it was rolled back, `reason` explains why."""
 
     component: str
     from_: str = msgspec.field(name="from")
@@ -287,7 +289,7 @@ class LoadBalance(msgspec.Struct, rename="camel"):
 
 
 class FleetMetrics(msgspec.Struct, rename="camel"):
-    """`missing` are the servers that did not reply in time: dead, slow or cut off. Their measurements are left out."""
+    """The servers and the load of a fleet. `missing` servers did not reply in time, so they are not measured."""
 
     servers: list[MeasuredServer]
     missing: list[str]
@@ -296,7 +298,9 @@ class FleetMetrics(msgspec.Struct, rename="camel"):
 
 
 class Metrics(msgspec.Struct, rename="camel"):
-    """`eventsProcessed` counts all events ever written in the workspace; `memoryUsage` is that of the server, in MB.
+    """The task counts of a workspace and the measurements of the server.
+
+    `eventsProcessed` counts all events ever written in the workspace. `memoryUsage` is the server's memory in MB.
 
     `averageLatency` is the mean over all commands in milliseconds. `recordBehindMs` is the lag of the SQL record.
 

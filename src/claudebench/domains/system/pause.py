@@ -31,7 +31,7 @@ POLLS_MAX = 150
 
 
 class ResumeRequest(EmptyRequest):
-    """delivery.resume."""
+    """A request to resume deliveries."""
 
     skip_backlog: Annotated[
         bool, Meta(description="Do not send the events that wait, and leave out missed runs of schedules")
@@ -40,14 +40,14 @@ class ResumeRequest(EmptyRequest):
 
 
 class PauseResult(msgspec.Struct):
-    """`stopped` is false if deliveries that had already begun were still running after 15 seconds."""
+    """The result of a pause. `stopped` is false if deliveries were still running after 15 seconds."""
 
     paused: str
     stopped: bool
 
 
 class ResumeResult(msgspec.Struct, rename="camel"):
-    """`paused` is the reason of the pause, '' if there was none. The counts cover all workspaces.
+    """The deliveries that resume, in all workspaces. `paused` is the reason for the pause, '' if there was none.
 
     `waiting` is the number of events to deliver, counted for each webhook and subscriber; a lower bound unless
     `waitingExact`.
@@ -82,7 +82,9 @@ async def pause_deliveries(  # noqa: PLR0917 - the services
 
 async def _all_subscriptions(service: SubscriberService, workspaces: Workspaces) -> list[tuple[str, Subscription]]:
     await workspaces.refresh()
-    return [(name, each) for name in workspaces.known() for each in await service.subscriptions_of(name)]
+    return [
+        (name, subscription) for name in workspaces.known() for subscription in await service.subscriptions_of(name)
+    ]
 
 
 async def _is_any_held(served: list[tuple[str, Subscription]], cursors: Cursors) -> bool:
@@ -105,15 +107,17 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
 ) -> ResumeResult:
     """Start webhooks, subscribers and schedules again, and return what they send."""
     served = await _all_subscriptions(service, workspaces)
-    backlogs = await asyncio.gather(*(count_backlog(log, cursors, *each) for each in served))
+    backlogs = await asyncio.gather(
+        *(count_backlog(log, cursors, workspace, subscription) for workspace, subscription in served)
+    )
     await pause.refresh()
-    groups = [each.group for _, each in served]
+    groups = [subscription.group for _, subscription in served]
     result = ResumeResult(
         paused=pause.state.reason,
         webhooks=sum(group.startswith(RESERVED_GROUP_PREFIX) for group in groups),
         subscribers=len({group for group in groups if not group.startswith(RESERVED_GROUP_PREFIX)}),
-        waiting=sum(each.events for each in backlogs),
-        waiting_exact=all(each.is_exact for each in backlogs),
+        waiting=sum(backlog.events for backlog in backlogs),
+        waiting_exact=all(backlog.is_exact for backlog in backlogs),
     )
     if request.dry_run:
         return result
@@ -122,8 +126,8 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
             raise Conflict(
                 "deliveries run, so no event waits; to skip events, pause first with: claudebench event delivery pause"
             )
-        for workspace, each in served:
-            await cursors.skip_to_end(workspace, each.group, each.partitions)
+        for workspace, subscription in served:
+            await cursors.skip_to_end(workspace, subscription.group, subscription.partitions)
             context.has_changed = True
     await pause.resume(skip_backlog=request.skip_backlog)
     return result

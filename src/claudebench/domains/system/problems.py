@@ -1,4 +1,4 @@
-"""`problem.list`: what a person has to decide about, besides the approval of tool calls."""
+"""`problem.list`: what a user has to decide about, besides the approval of tool calls."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SCRIPTS = (PROBLEMS,)
 
 
 class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """problem.list."""
+    """A request for the problems of one workspace, or of all."""
 
     all_workspaces: AllWorkspaces = False
     limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of tasks of each kind and workspace")] = 20
@@ -120,24 +120,26 @@ class Problems(msgspec.Struct, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class ProblemStore:
+    """Reads the open problems of a workspace from the store."""
+
     connection: Connection
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         tasks, circuits, groups, pauses, asking, lost = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
         return Problems(
-            [_failed_task(workspace, *task) for task in tasks],
-            [
+            tasks=[_failed_task(workspace, *task) for task in tasks],
+            circuits=[
                 OpenCircuit(workspace, name.decode(), state.decode(), CIRCUIT_CAUSES.get(reason.decode(), ""), left_ms)
                 for name, state, left_ms, reason in circuits
             ],
-            [FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
-            [WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
-            [
+            deliveries=[FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
+            pauses=[WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
+            asking=[
                 AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(asked), member.decode())
                 for n, epoch, member, text, asked in asking
             ],
-            "",
-            [DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
+            loss="",
+            destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
         )
 
 
@@ -159,14 +161,14 @@ def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes
 
 
 def _read_error(stored: bytes) -> str:
-    """Return the text or the `message` of an error, else its JSON. Its end can be missing."""
+    """Return the text or the `message` of an error, else its JSON. The stored JSON can be truncated."""
     if stored.startswith(b'"'):
         return read_text_start(stored)
     try:
-        found = msgspec.json.decode(stored)
+        error = msgspec.json.decode(stored)
     except msgspec.DecodeError:
-        found = None
-    message = found.get("message") if isinstance(found, dict) else None
+        error = None
+    message = error.get("message") if isinstance(error, dict) else None
     return message if isinstance(message, str) else stored.decode(errors="ignore")
 
 
@@ -174,17 +176,20 @@ def _read_error(stored: bytes) -> str:
 async def list_(
     request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
 ) -> Problems:
-    """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
+    """List what a user decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
-    found = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
+    reports = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
+    tasks = chain.from_iterable(report.tasks for report in reports)
+    destroyed = chain.from_iterable(report.destroyed for report in reports)
     return Problems(
-        sorted(chain.from_iterable(each.tasks for each in found), key=lambda task: task.age_ms),
-        list(chain.from_iterable(each.circuits for each in found)),
-        list(chain.from_iterable(each.deliveries for each in found)),
-        list(chain.from_iterable(each.pauses for each in found)),
-        list(chain.from_iterable(each.asking for each in found)),
-        "" if context.identity.workspaces else health.health_checks["loss"](),
-        sorted(chain.from_iterable(each.destroyed for each in found), key=lambda each: each.age_ms),
+        tasks=sorted(tasks, key=lambda task: task.age_ms),
+        circuits=[circuit for report in reports for circuit in report.circuits],
+        deliveries=[group for report in reports for group in report.deliveries],
+        pauses=[pause for report in reports for pause in report.pauses],
+        asking=[task for report in reports for task in report.asking],
+        # The text can name any workspace, so a caller that is limited to some does not get it.
+        loss="" if context.identity.workspaces else health.health_checks["loss"](),
+        destroyed=sorted(destroyed, key=lambda work: work.age_ms),
     )
 
 

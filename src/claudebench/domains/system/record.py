@@ -36,8 +36,12 @@ class RecordStepRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True
 @handler("record.status", right="read", consistency=Consistency.DERIVED, changes=False)
 async def status(request: EmptyRequest, context: Context, record: RecordQueries) -> RecordStatus:  # noqa: ARG001 - no parameters
     """Return how far the SQL record is behind the event log, which server writes it, and its last error."""
-    found = await record.status(context.workspace)
-    return replace(found, database="", error=found.error and FOR_OPERATOR) if context.identity.is_guest else found
+    reply = await record.status(context.workspace)
+    if context.identity.is_guest:  # both fields can name paths on the server's machine
+        reply = replace(reply, database="")
+        if reply.error:
+            reply = replace(reply, error=FOR_OPERATOR)
+    return reply
 
 
 @handler("record.verify", consistency=Consistency.DERIVED, changes=False, right="operator", policy=LONG)
@@ -63,7 +67,8 @@ async def list_workspaces(
     recorded = await record.read(context.workspace, read_all_positions)
     await workspaces.refresh()
     recent = await workspaces.recently_changed(context.identity)
-    return WorkspaceNames([*sorted({*recorded, *workspaces.known()} - {*recent}), *reversed(recent)])
+    older = {*recorded, *workspaces.known()} - set(recent)
+    return WorkspaceNames([*sorted(older), *reversed(recent)])
 
 
 def _check_step(cursor: str, record: RecordQueries) -> str:

@@ -133,7 +133,7 @@ async def history(
     """List the steps of all switchovers in the event log, oldest first."""
     subject = _check_component(request.component, components) if request.component else ""
     page = await log.page(context.workspace, request.after, request.limit, [f"{EVENT_PREFIX}*"], subject)
-    reply = model.SwitchSteps([_step(each) for each in page.events], page.has_more, page.next)
+    reply = model.SwitchSteps([_step(event) for event in page.events], page.has_more, page.next)
     if parse_position(request.after) < parse_position(page.trimmed):
         reply.trimmed = page.trimmed
     return reply
@@ -160,8 +160,8 @@ async def shares(request: EmptyRequest, api: ApiDescription) -> model.PatternSha
     """Count the commands by pattern and by consistency, and compare the shares with the 2025 assessment."""
     commands = [bound.command for bound in api.registry.all()]
     return model.PatternShares(
-        _shares(Pattern, [each.pattern for each in commands]),
-        _shares(Consistency, [each.consistency for each in commands]),
+        _shares(Pattern, [command.pattern for command in commands]),
+        _shares(Consistency, [command.consistency for command in commands]),
     )
 
 

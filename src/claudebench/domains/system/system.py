@@ -35,12 +35,16 @@ async def health(
     pause: DeliveryPause,
 ) -> model.Health:
     """Return the health of the server and of each service that it uses."""
-    by_shard = await asyncio.gather(*(each.problem() for each in collector.connection.primaries))
-    store_problem = "; ".join(filter(None, by_shard))
-    problems = {"redis": store_problem and STORE_DOWN.format(store_problem), **collector.problems()}
+    shard_problems = await asyncio.gather(*(primary.problem() for primary in collector.connection.primaries))
+    store_problem = "; ".join(filter(None, shard_problems))
+    problems = {"redis": STORE_DOWN.format(store_problem) if store_problem else "", **collector.problems()}
     who = context.identity
     reasons = {name: model.FOR_OPERATOR if who.is_guest else problem for name, problem in problems.items() if problem}
-    status: model.HealthStatus = "unhealthy" if all(by_shard) else "degraded" if reasons else "healthy"
+    status: model.HealthStatus = "healthy"
+    if all(shard_problems):
+        status = "unhealthy"
+    elif reasons:
+        status = "degraded"
     services = {name: not problem for name, problem in problems.items()}
     return model.Health(
         status,
@@ -67,7 +71,8 @@ async def get_workspace(request: model.GetWorkspace, context: Context, workspace
     """Return the full name of a workspace, if it exists."""
     name = await workspaces.find(request.name, context.identity)
     names = workspaces.visible_to(context.identity)
-    return model.FoundWorkspace(name, [each for each in names if without_hash(each) == name != each])
+    similar = [other for other in names if other != name and without_hash(other) == name]
+    return model.FoundWorkspace(name, similar)
 
 
 @handler("workspace.list", right="read", consistency=Consistency.DERIVED, changes=False, policy=COSTLY)
@@ -95,7 +100,7 @@ async def metrics(  # noqa: PLR0917 - the services
     tasks = msgspec.to_builtins(await context.call("task.count"))
     _, events = await log.position(context.workspace)
     measured = [collector.measurements()]
-    server = server_of(servers.name) if request.scope == "server" else ""
+    server = server_of(servers.name) if request.scope == "server" else ""  # '' selects the whole fleet
     if not server or collector.settings.processes > 1:
         measured, fleet = await measure_fleet(servers, measured[0], context, request.timeout_ms / 1000, server)
     reply = summarise(measured, events, tasks)

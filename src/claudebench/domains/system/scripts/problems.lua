@@ -1,4 +1,4 @@
--- problems: returns what a person has to decide about: failed tasks, open circuits, dead letters and paused workers.
+-- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
 -- uses  circuit task
@@ -9,8 +9,15 @@
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
 -- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member, text,
 -- question (JSON)}; those of the oldest tasks come first.
-local FAILED_MS, SCANNED_MAX, TEXT_BYTES, INSTANCES_MAX = 86400000, 200, 1000, 1000
-local tasks, circuits, groups = {}, {}, {}
+local FAILED_MS = 86400000
+local SCANNED_MAX = 200
+local TEXT_BYTES = 1000
+local INSTANCES_MAX = 1000
+local tasks = {}
+local circuits = {}
+local groups = {}
+
+-- Returns the beginning of a task's text (JSON), and the value of one other field.
 local function read_task(n, field)
   local text, doc, value = unpack(redis.call('HMGET', k_task(n), 'text', 'doc', field))
   return string.sub(text or string.sub(doc, #'{"text":' + 1), 1, TEXT_BYTES), value or ''
@@ -29,8 +36,10 @@ for _, n in ipairs(newest) do
 end
 
 for _, stored in ipairs(redis.call('HVALS', k_circuits)) do
-  local c = cmsgpack.unpack(stored)
-  if c.state ~= 'closed' then circuits[#circuits + 1] = {c.name, c.state, left_ms(c), c.reason or ''} end
+  local circuit = cmsgpack.unpack(stored)
+  if circuit.state ~= 'closed' then
+    circuits[#circuits + 1] = {circuit.name, circuit.state, left_ms(circuit), circuit.reason or ''}
+  end
 end
 
 for _, group in ipairs(redis.call('HKEYS', k_groups)) do
