@@ -8,6 +8,8 @@
 local loss = redis.call('HMGET', k_loss, 'atMs', 'certain', 'from', 'to', 'count')
 local at_ms, certain, from, to = unpack(loss)
 if not at_ms then return {''} end
-if table.concat(loss, ' ') ~= seen then return refuse(CONFLICT, 'the store has lost more; run: claudebench data loss') end
+if table.concat(loss, ' ') ~= seen then
+  return refuse(CONFLICT, 'the store has lost more; run: claudebench data loss')
+end
 redis.call('DEL', k_loss)
 return {emit('loss.accepted', '-', cjson.encode({from = from, to = to, certain = certain == '1'}))}
