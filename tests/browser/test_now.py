@@ -87,7 +87,7 @@ async def test_an_answer_for_always_can_be_taken_back(program: RawClient, page: 
     await page.get_by_label("More answers to q-").click()
     await page.get_by_role("button", name="Always allow").click()
     settled = page.locator("#settled li", has_text="make release")
-    await settled.get_by_role("button", name="Take back").press("Enter")  # a click on a new button is ignored
+    await settled.get_by_role("button", name="Revoke").press("Enter")  # a click on a new button is ignored
 
     await expect(settled).not_to_contain_text("and later calls")
     assert (await program.call("approval.list_remembered"))["answers"] == []

@@ -26,7 +26,7 @@ async def test_work_appears_when_it_lands_and_leaves_when_it_is_merged(browser: 
     async with open_page(browser, backlog, None) as page:
         await page.goto(f"/w/{workspace}/tasks")
         await page.keyboard.type("gr")
-        await page.get_by_text("Output of the check").click()
+        await page.get_by_text("Check output").click()
         await add_landed(client, "Second", sample_change())
 
         await expect(page.locator(".lede")).to_contain_text("2 landed")

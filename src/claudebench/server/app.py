@@ -104,12 +104,13 @@ COMMANDS = tuple(command for domain in ALL for command in domain.commands)
 SCRIPTS = tuple(script for domain in ALL for script in domain.scripts)
 EVENTS = tuple(event for domain in ALL for event in domain.events)
 CATALOGUE = Catalogue(EVENTS)
-MAIN_LOOPS = frozenset({"notices", "probes", "snapshots", "old snapshots"})  # a server needs each of these once
+# The background loops that only the main process of a server runs.
+MAIN_LOOPS = frozenset({"notices", "probes", "snapshots", "old snapshots"})
 COMMAND_DOCS = {name: docs for domain in ALL for name, docs in domain.examples.items()}
 
 
 class App:
-    """Transports may call the app while it is `ready`."""
+    """The store connection, services and commands of one server process. Transports may call it while it is `ready`."""
 
     store: ServerStore
     services: Services
@@ -121,7 +122,10 @@ class App:
     span_export: SpanExport | None = None
 
     def __init__(self, settings: Settings, given_ms: Callable[[], str] = str, child: ChildSpec | None = None) -> None:
-        """`given_ms` returns the time for a test store ('' in production). `child` is None in the main process."""
+        """Create an app that is not started yet.
+
+        `given_ms` returns the time for a test store ('' in production). `child` is None in the main process.
+        """
         self.settings = settings
         self.child = child
         self.owns_store = not (settings.redis_url or child)
@@ -183,28 +187,30 @@ class App:
         """
         if not name:
             return identity.workspaces[0] if identity.workspaces else self.settings.workspace
-        if not is_workspace(bare := name.removesuffix(EXACT)):
+        bare = name.removesuffix(EXACT)
+        may_be_short = bare == name
+        if not is_workspace(bare):
             raise InvalidParams(
                 f"the workspace {name[:60]!r} is not valid; use up to 40 lowercase letters, digits and hyphens"
             )
         if identity.workspaces:
-            found = expand_workspace(name, identity.workspaces) if bare == name else bare
+            full_name = expand_workspace(name, identity.workspaces) if may_be_short else bare
             try:
-                identity.check_workspace(found)
+                identity.check_workspace(full_name)
             except Unauthorized as error:
                 if self.security_events:
-                    caller = Caller(found, identity, transport="http", address=identity.address)
+                    caller = Caller(full_name, identity, transport="http", address=identity.address)
                     self.security_events.record_denied_command("", caller, error)
                 raise
-            return found
-        return self.services[Workspaces].expand(name) if bare == name and self.ready else bare
+            return full_name
+        return self.services[Workspaces].expand(name) if may_be_short and self.ready else bare
 
     def signing_key(self, member: str) -> bytes:
         """Return the key that signs for a member, or with '' for the owner. It changes with each of their tokens."""
-        found = self.services[Members].by_name.get(member) if self.ready else None
-        if not self.tokens or (member and not found):  # no signature is valid
-            return secrets.token_bytes()
-        return self.tokens.secret(self.settings) + (found.token_hash.encode() if found else b"")
+        registered = self.services[Members].by_name.get(member) if self.ready else None
+        if not self.tokens or (member and not registered):
+            return secrets.token_bytes()  # a random key, so that no signature is valid
+        return self.tokens.secret(self.settings) + (registered.token_hash.encode() if registered else b"")
 
     @property
     def paused_reason(self) -> str:
@@ -250,9 +256,9 @@ class App:
             await self.services[Servers].check_tokens(self.tokens.secret(settings))
         background = Background()
         closing.push_async_callback(background.stop)
-        self._bind(store, apps, closing)
+        self._add_dependent_services(store, apps, closing)
         background.start({"witness": witness.run})
-        self._run(background)
+        self._start_background_tasks(background)
         await self.services[Halts].start(store.halts_file)
         await self.services[Members].start()
         if self.owns_store:  # the directory is locked, so another server in the list was killed
@@ -260,80 +266,83 @@ class App:
         await self.services[ConsensusEngine].check()  # a server that started at the same time has not seen this one
 
     def _compose(self, store: ServerStore, apps: LoadedApps) -> None:
+        """Create the services of all domains, and add the apps' hooks to the hook chain."""
         catalogue = Catalogue((*EVENTS, *apps.events))
         process = self.child.name if self.child else secrets.token_hex(8)
-        server = self.services = Services(
+        services = self.services = Services(
             self.settings, store.connection, store.blocking, catalogue, process, self._given_ms
         )
-        server.add(apps, self.api, self.tracer)
+        services.add(apps, self.api, self.tracer)
         for domain in ALL:
-            server.add(*domain.services(server))
-        server.add(TaskTokens(self.signing_key))
+            services.add(*domain.services(services))
+        services.add(TaskTokens(self.signing_key))
         for link in create_links(apps.hooks):
-            server[HookChain].add(link)
+            services[HookChain].add(link)
 
     def _create_metrics(self, store: ServerStore) -> MetricsCollector:
-        server = self.services
+        services = self.services
         return MetricsCollector(
             store.connection,
             self.settings,
             store.durability,
             __version__,
-            server[Tailer].stats,
+            services[Tailer].stats,
             self.count_connections,
             health_checks={
                 "disk": store.disk_problem,
                 **self.record.checks,
-                "loss": server[OpenLosses].problem,
-                "log": server[LogTrimmer].problem,
-                "schedules": server[ScheduleRunner].problem,
-                "partition": server[ServerProbes].problem,
-                **({"etcd": server[ConsensusEngine].problem} if self.settings.uses_etcd else {}),
+                "loss": services[OpenLosses].problem,
+                "log": services[LogTrimmer].problem,
+                "schedules": services[ScheduleRunner].problem,
+                "partition": services[ServerProbes].problem,
+                **({"etcd": services[ConsensusEngine].problem} if self.settings.uses_etcd else {}),
                 "views": partial(find_late_views, self),
             },
             backlog_problem=self.backlog.problem,
         )
 
-    def _bind(self, store: ServerStore, apps: LoadedApps, closing: AsyncExitStack) -> None:
+    def _add_dependent_services(self, store: ServerStore, apps: LoadedApps, closing: AsyncExitStack) -> None:
         """Create the services that need all others."""
-        server = self.services
+        services = self.services
         self.backlog = BacklogMonitor(
-            server[TaskStore],
-            server[SessionStore],
-            server[Cursors],
-            server[Workspaces],
-            server[StalledQueues],
+            services[TaskStore],
+            services[SessionStore],
+            services[Cursors],
+            services[Workspaces],
+            services[StalledQueues],
             self._given_ms,
         )
         metrics = self._create_metrics(store)
-        server.add(metrics, InstallationChecks(self.settings), *self.record.services)
-        server[Servers].handle(METRICS_TOPIC, metrics.answer)
-        self.subscriber_service = make_subscribers(server, lambda: self.dispatcher)
-        server.add(self.subscriber_service)
-        metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), server.by_type)
-        security_events = self.security_events = SecurityEventRecorder(server[Spool], self.settings.workspace)
-        security_events.is_shared = lambda: server[Members].by_name
+        services.add(metrics, InstallationChecks(self.settings), *self.record.services)
+        services[Servers].handle(METRICS_TOPIC, metrics.answer)
+        self.subscriber_service = make_subscribers(services, lambda: self.dispatcher)
+        services.add(self.subscriber_service)
+        metrics.registry = self.api.registry = HandlerRegistry((*COMMANDS, *apps.commands), services.by_type)
+        security_events = self.security_events = SecurityEventRecorder(services[Spool], self.settings.workspace)
+        security_events.is_shared = lambda: services[Members].by_name
         closing.push_async_callback(security_events.stop)
-        self.dispatcher = Dispatcher(metrics.registry, server[EventLog], self._given_ms, security_events, mask_copy)
-        server.add(self.dispatcher)
+        self.dispatcher = Dispatcher(metrics.registry, services[EventLog], self._given_ms, security_events, mask_copy)
+        services.add(self.dispatcher)
         self.maintenance = Maintenance(
             store.connection,
-            server[Workspaces],
-            server[InstanceStore],
-            server[BatchRunner],
+            services[Workspaces],
+            services[InstanceStore],
+            services[BatchRunner],
             metrics,
-            server[Schedulers],
-            server[OpenLosses],
+            services[Schedulers],
+            services[OpenLosses],
             self._given_ms,
         )
 
-    def _run(self, background: Background) -> None:
+    def _start_background_tasks(self, background: Background) -> None:
         """Start the background tasks. They stop in reverse order, so the record, which others write to, stops last."""
         record = self.record
         background.start({"record process": record.offload, "projector": record.run, "record retention": record.expire})
         for domain in ALL:
             loops = domain.background(self.services)
-            background.start({name: loop for name, loop in loops.items() if not (self.child and name in MAIN_LOOPS)})
+            if self.child:
+                loops = {name: loop for name, loop in loops.items() if name not in MAIN_LOOPS}
+            background.start(loops)
         if self.child and not self.settings.redis_url:
             background.start({"disk": partial(every, 1.0, partial(asyncio.to_thread, self.store.reserve.check))})
         background.start(

@@ -39,19 +39,30 @@ CHILD = (sys.executable, "-P", "-m", "claudebench", "up", "--child")
 READ_BYTES_MAX = 2**18  # of one read of the event loop
 STOP_WITHIN_S = 15.0  # longer than the drain of a child
 CHILD_MISSING = "A process of this server has ended, and is not running again yet. The log has the reason."
+# The start of a request. The group `command` matches a POST to `/rpc` or to a command's path, but not to a hook.
 _REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
-_OF_MAIN = re.compile(rb"system[./]health|limit[./](?:set|list)|[/\"]undo[./]")  # these need its memory
+# The commands that need state in the main process's memory.
+_MAIN_ONLY_COMMAND = re.compile(rb"system[./]health|limit[./](?:set|list)|[/\"]undo[./]")
 
 
 def read_child_spec() -> tuple[Settings, ChildSpec]:
-    """Read standard input. It ends with the main process, and this process then ends at once."""
+    """Read a child's settings from standard input, and make the child exit as soon as the main process ends."""
     received: tuple[Settings, ChildSpec] = pickle.load(sys.stdin.buffer)  # noqa: S301 - from the main process
-    Thread(target=lambda: os.read(0, 1) or os._exit(1), daemon=True).start()
+    Thread(target=_exit_at_end_of_input, daemon=True).start()
     return received
 
 
+def _exit_at_end_of_input() -> None:
+    if not os.read(0, 1):  # blocks until the main process closes the pipe
+        os._exit(1)
+
+
 class MovableProtocol(HttpProtocol):
-    """`choose` returns the channel to the process for a command or another request, or None for this process."""
+    """An HTTP connection that can move to another process of the server between two requests.
+
+    `choose(is_command)` returns the link to the process that should serve a request, or None for this process.
+    `received` is the data that the previous process has already read from the socket.
+    """
 
     def __init__(self, server: HttpServer, choose: Callable[[bool], PeerLink | None], received: bytes = b"") -> None:
         super().__init__(server)
@@ -64,10 +75,13 @@ class MovableProtocol(HttpProtocol):
         super().data_received(self._received)
 
     def data_received(self, data: bytes) -> None:
+        """Move the connection if `data` begins a request that another process should serve. Otherwise parse it."""
         has_unfinished = self._requests or self._url or self._pending_bytes or self.transport.get_write_buffer_size()
-        if self._parser and not has_unfinished and (request := _REQUEST.match(data)):
-            is_command = bool(request["command"]) and not _OF_MAIN.search(data)
-            channel = None if is_command and self._runs_commands else self._choose(is_command)
+        request = _REQUEST.match(data) if self._parser and not has_unfinished else None
+        if request:
+            is_command = bool(request["command"]) and not _MAIN_ONLY_COMMAND.search(data)
+            stays_here = is_command and self._runs_commands  # consecutive commands use the same process
+            channel = None if stays_here else self._choose(is_command)
             if channel and channel.send(self.transport, data):
                 return
             self._runs_commands = is_command
@@ -77,14 +91,16 @@ class MovableProtocol(HttpProtocol):
 class PeerLink:
     """Moves connections between two processes. A datagram has the socket, and the bytes that were read from it.
 
-    An empty datagram confirms one, since macOS can shut down a socket that is open nowhere. The first means `ready`.
+    The receiver confirms each connection with an empty datagram. The sender keeps its copy open until then, because
+    macOS can shut down a socket that no process has open. The first empty datagram only means that the peer is `ready`.
     """
 
     def __init__(self, end: socket.socket, server: HttpServer) -> None:
         self._end = end
         self._create_protocol = server.create_protocol
         self._loop = asyncio.get_running_loop()
-        self._sent, self.ready = deque[asyncio.Transport](), self._loop.create_future()
+        self._unconfirmed = deque[asyncio.Transport]()
+        self.ready = self._loop.create_future()
         end.setblocking(False)
         for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # they limit the size of a datagram
             end.setsockopt(socket.SOL_SOCKET, buffer, 2 * READ_BYTES_MAX)
@@ -98,16 +114,17 @@ class PeerLink:
         except OSError:
             return False
         transport.pause_reading()
-        self._sent.append(transport)
+        self._unconfirmed.append(transport)
         return True
 
     def close(self) -> None:
         self._loop.remove_reader(self._end)
         self._end.close()
-        while self._sent:
-            self._sent.pop().abort()
+        while self._unconfirmed:
+            self._unconfirmed.pop().abort()
 
     def _receive(self) -> None:
+        """Handle one datagram: a moved connection, the confirmation of one that we sent, or the ready signal."""
         with suppress(OSError):  # without a confirmation, the sender closes its copy as an idle connection
             data, files, *_ = socket.recv_fds(self._end, READ_BYTES_MAX, 1)
             for file in files:
@@ -117,7 +134,7 @@ class PeerLink:
             if data:
                 self._end.send(b"")
             elif self.ready.done():
-                self._sent.popleft().abort()
+                self._unconfirmed.popleft().abort()
             else:
                 self.ready.set_result(None)
 
@@ -152,7 +169,7 @@ class ProcessGroup:
             self._main = PeerLink(socket.socket(fileno=child.channel), self._server)
             return
         self._counts = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as the server runs
-        self._counts.truncate(16 * processes)  # two numbers for each
+        self._counts.truncate(16 * processes)  # two 8-byte counters per process
         self._server.connections.share(self._counts.fileno(), 0, processes)
         checks = self._app.services[MetricsCollector].health_checks
         checks["processes"] = lambda: "" if len(self._turns) == processes else CHILD_MISSING
@@ -170,6 +187,7 @@ class ProcessGroup:
         await self._supervisors.stop()
 
     def _choose(self, is_command: bool) -> PeerLink | None:  # noqa: FBT001
+        """Return the link to the process that should serve a request, or None for this one. Commands go round-robin."""
         if not is_command or self._server.stopping.is_set():
             return self._main
         self._turns.rotate(-1)
@@ -179,12 +197,12 @@ class ProcessGroup:
         """Run one child. `Background` logs its end, and calls this again."""
         if self._started.done() and was_replaced():
             raise RestartLoop(f"another version was installed, so an ended process is not replaced; run: {RESTART}")
-        with ExitStack() as undo:
-            process, channel = await self._launch(slot, undo)
+        with ExitStack() as cleanup:
+            process, channel = await self._launch(slot, cleanup)
             ended = asyncio.create_task(process.wait())
             await asyncio.wait((ended, channel.ready), return_when=asyncio.FIRST_COMPLETED)
             self._turns.append(channel)
-            undo.callback(self._turns.remove, channel)
+            cleanup.callback(self._turns.remove, channel)
             if len(self._turns) == self._app.settings.processes and not ended.done():
                 self._finish_start()
             message = f"process {process.pid} of the server has ended with the code {await ended}"
@@ -197,14 +215,15 @@ class ProcessGroup:
         if not self._started.done():
             self._started.set_result(None)
 
-    async def _launch(self, slot: int, undo: ExitStack) -> tuple[Process, PeerLink]:
+    async def _launch(self, slot: int, cleanup: ExitStack) -> tuple[Process, PeerLink]:
+        """Start a child, and return it with its link. Closing `cleanup` ends and unregisters the child."""
         servers = self._app.services[Servers]
         store_socket = self._app.store.connection.address.socket
         name = f"{servers.name}.{next(self._numbers)}"
-        (own_end, child_end) = socket.socketpair(type=socket.SOCK_DGRAM)
-        channel = undo.enter_context(closing(PeerLink(own_end, self._server)))
+        (main_end, child_end) = socket.socketpair(type=socket.SOCK_DGRAM)
+        channel = cleanup.enter_context(closing(PeerLink(main_end, self._server)))
         servers.children.add(name)
-        undo.callback(servers.children.remove, name)
+        cleanup.callback(servers.children.remove, name)
         with child_end:
             await servers.refresh()  # first, so that a halt that begins now is also sent to the child
             files = child_end.fileno(), self._counts.fileno()
@@ -216,6 +235,6 @@ class ProcessGroup:
         assert process.stdin
         process.stdin.write(pickle.dumps((self._app.settings, ChildSpec(name, slot, store_socket, *files))))
         self._children[slot] = process
-        undo.callback(process.stdin.close)
-        undo.callback(self._server.connections.forget, slot)
+        cleanup.callback(process.stdin.close)
+        cleanup.callback(self._server.connections.forget, slot)
         return process, channel

@@ -41,7 +41,7 @@ AUDIT_PROBLEM = "The audit log was changed. Run `claudebench data audit verify` 
 
 
 class ServerRecord:
-    """`projector` and `audit_writer` are None without a database.
+    """A server's SQL record and audit log. `projector` and `audit_writer` are None without a database.
 
     Of the processes of one server, only one `may_project`. The others read the record and measure its lag.
     """
@@ -63,7 +63,7 @@ class ServerRecord:
             self.audit_writer = AuditWriter(
                 database, server.connection, load_or_create_keys(server.settings.audit_key_path)
             )
-            self.projector = _projector(server, database, projections, self.audit_writer)
+            self.projector = _create_projector(server, database, projections, self.audit_writer)
 
     @property
     def services(self) -> tuple[RecordQueries, AuditService]:
@@ -109,14 +109,21 @@ class ServerRecord:
             await asyncio.gather(*(cursors.drop(name, PROJECTOR_GROUP) for name in workspaces.known()))
 
     async def run(self) -> None:
-        if self.projector:
-            await (self.projector.run() if self._may_project else self.projector.follow())
+        """Write events to the record until cancelled. A process that may not write only follows its progress."""
+        if not self.projector:
+            return
+        if self._may_project:
+            await self.projector.run()
+        else:
+            await self.projector.follow()
 
     async def offload(self) -> None:
+        """Let a second process write the record whenever the load is high."""
         if self.projector and self.audit_writer and self._may_project:
             await record_process.offload(self.projector, self.audit_writer)
 
     async def expire(self) -> None:
+        """Keep deleting the rows that exceed the record's age or size limit."""
         if self.projector:
             settings = self._server.settings
             await RecordRetention(self.projector, settings.record_days, settings.record_max_mb * 2**20).run()
@@ -126,7 +133,7 @@ class ServerRecord:
             await self.projector.database.close()
 
 
-def _projector(
+def _create_projector(
     server: Services, database: Database, projections: Sequence[Projection], audit_writer: AuditWriter
 ) -> Projector:
     settings = server.settings

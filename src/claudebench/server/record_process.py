@@ -37,7 +37,10 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger("claudebench")
 CHECK_EVERY_S = 1.0
-LOAD_PER_S, LOAD_CHECKS = 1_000, 2  # the process starts after so many checks in a row with so many events a second
+# The process starts after LOAD_CHECKS consecutive checks with at least LOAD_PER_S events a second.
+LOAD_PER_S = 1_000
+LOAD_CHECKS = 2
+# It ends after QUIET_CHECKS consecutive checks with fewer than QUIET_PER_S events a second.
 QUIET_PER_S = 200
 QUIET_CHECKS = 10
 RESTART_AFTER_S = 30.0
@@ -48,15 +51,16 @@ PROGRAM = f"import asyncio, sys; sys.modules['rich'] = None; from {__name__} imp
 
 async def offload(projector: Projector, audit: AuditWriter) -> None:
     """Start and end the process as the load changes. Return if there is one core, or the package was updated."""
-    checks = 0
+    busy_checks = 0
     idle = projector.leases.connection.idle
     while _count_cores() > 1:
-        checks = checks + 1 if await _measure_load(projector, idle.sleep) >= LOAD_PER_S else 0
-        if checks >= LOAD_CHECKS:
+        events_per_s = await _measure_load(projector, idle.sleep)
+        busy_checks = busy_checks + 1 if events_per_s >= LOAD_PER_S else 0
+        if busy_checks >= LOAD_CHECKS:
             if was_replaced():
                 return
             await _run_until_quiet(projector, audit)
-            checks = 0
+            busy_checks = 0
 
 
 def _count_cores() -> int:
@@ -66,6 +70,7 @@ def _count_cores() -> int:
 
 
 async def _measure_load(projector: Projector, sleep: Sleep) -> float:
+    """Wait for one check interval, and return the events per second that the projector wrote during it."""
     events = projector.stats.events
     began_s = monotonic()
     await sleep(CHECK_EVERY_S)
@@ -73,8 +78,9 @@ async def _measure_load(projector: Projector, sleep: Sleep) -> float:
 
 
 async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
+    """Start the second process, and let it write the batches until the load falls or the process fails."""
     pipe = asyncio.subprocess.PIPE
-    checks = 0
+    quiet_checks = 0
     process = await asyncio.create_subprocess_exec(  # in a new session, because Ctrl-C must reach the server only
         sys.executable, "-P", "-c", PROGRAM, stdin=pipe, stdout=pipe, start_new_session=True
     )
@@ -86,26 +92,28 @@ async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
         return bool(heads)
 
     try:
-        setup = (projector.database.address, audit.keys, [type(each) for each in projector.projections])
+        setup = (projector.database.address, audit.keys, [type(projection) for projection in projector.projections])
         if await _request(process, setup) and not was_replaced():  # an update may have come during its imports
             projector.write_elsewhere = write
-        while checks < QUIET_CHECKS and process.returncode is None:
-            checks = checks + 1 if await _measure_load(projector, asyncio.sleep) < QUIET_PER_S else 0
+        while quiet_checks < QUIET_CHECKS and process.returncode is None:
+            events_per_s = await _measure_load(projector, asyncio.sleep)
+            quiet_checks = quiet_checks + 1 if events_per_s < QUIET_PER_S else 0
     finally:
         projector.write_elsewhere = None
         await _kill(process)
-    if checks < QUIET_CHECKS:
+    if quiet_checks < QUIET_CHECKS:
         log.warning("the process that wrote the record has ended; the server writes it again")
         await asyncio.sleep(RESTART_AFTER_S)
 
 
 async def _request(process: asyncio.subprocess.Process, request: object) -> Any:
-    """Return the reply, or None after the process has ended."""
+    """Send a request to the process and return its reply. Without a reply in time, kill the process and return None."""
     with suppress(OSError, EOFError):  # a timeout is an OSError
         if process.stdin and process.stdout and not process.stdin.is_closing():
             process.stdin.write(pickle.dumps(request))
             async with asyncio.timeout(REPLY_WITHIN_S):
-                return pickle.loads(bytes.fromhex((await process.stdout.readuntil()).decode()))  # noqa: S301 - our own
+                line = await process.stdout.readuntil()
+                return pickle.loads(bytes.fromhex(line.decode()))  # noqa: S301 - our own
     await _kill(process)
     return None
 
@@ -121,7 +129,7 @@ async def serve() -> None:
 
     async def write(workspace: str, start: str, packed: bytes, chain: AuditChainState, tokens: set[str]) -> None:
         OWN_TOKENS.update(tokens)
-        batch = EventBatch(workspace, start, [parse_entry(*each) for each in msgspec.msgpack.decode(packed)])
+        batch = EventBatch(workspace, start, [parse_entry(*raw_entry) for raw_entry in msgspec.msgpack.decode(packed)])
 
         def work(sql: Any) -> object:
             write_batch(sql, batch, projections)
@@ -137,7 +145,8 @@ async def serve() -> None:
         _reply("ready")
         async with asyncio.TaskGroup() as writes:
             while True:  # also during a write, to notice the end of the server
-                writes.create_task(write(*await asyncio.to_thread(pickle.load, sys.stdin.buffer)))
+                request = await asyncio.to_thread(pickle.load, sys.stdin.buffer)
+                writes.create_task(write(*request))
     finally:
         os._exit(0)  # without waiting for the threads
 

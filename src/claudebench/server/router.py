@@ -47,6 +47,8 @@ INVALID_WORKSPACE = "/"  # not a valid name, so it is rejected later
 
 
 class RequestRouter:
+    """The entry point of all HTTP requests: checks headers, access and limits, then calls a transport or a page."""
+
     def __init__(self, app: App) -> None:
         self._app = app
         self._is_stopping = False
@@ -120,17 +122,22 @@ class RequestRouter:
             await sse.answer(request, grant_access, tailer=tailer, connections=connections)
 
     def _access(self, workspace: str, identity: Identity, request: HttpRequest) -> CallerAccess:
+        """Return the services and the workspace that a caller can use."""
         app = self._ready_app()
         connection = request.connection
-        if identity.address:
+        is_local = not identity.address  # only the server's user on loopback has no address
+        if not is_local:
             connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
         sessions = app.services[SessionDirectory]
         usage = app.services.by_type[UsageCounter]
-        return CallerAccess(
-            app.dispatcher, sessions, usage, workspace, identity, request.address, not identity.address, connection
-        )
+        return CallerAccess(app.dispatcher, sessions, usage, workspace, identity, request.address, is_local, connection)
 
     async def _answer_post(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+        """Authenticate a POST request, and run its command or hook event in a trace span.
+
+        A failed authentication is raised only when the transport calls `grant_access`, so that each transport can
+        report it in its own format.
+        """
         if path in STREAM_PATHS:
             raise _not_allowed(path, "GET")
         http.require_json(request.headers)
@@ -143,7 +150,8 @@ class RequestRouter:
         except Unauthorized as error:  # it is reported after the body, which has a limit of its own
             identity = error
             bodies = self._refused_bodies
-        if workspace and self._app.ready and bodies is self._bodies:
+        is_authenticated = bodies is self._bodies
+        if workspace and self._app.ready and is_authenticated:
             await self._app.services[Workspaces].load(workspace)
         full_name = workspace
 
@@ -163,7 +171,7 @@ class RequestRouter:
             except ClaudeBenchError as error:
                 response = http.problem_response(error)
                 span.fail(error.code)
-            if workspace and len(full_name) > len(workspace):
+            if workspace and len(full_name) > len(workspace):  # the URL had a short name
                 response = replace(
                     response, headers=(*response.headers, (b"claudebench-workspace", full_name.encode()))
                 )
@@ -172,6 +180,7 @@ class RequestRouter:
     async def _run_command(
         self, request: HttpRequest, path: str, bodies: http.BodyReader, grant_access: GrantAccess
     ) -> HttpResponse:
+        """Pass a POST request to the transport for its path: hooks, JSON-RPC, MCP or REST."""
         headers = request.headers
         if path.startswith(HOOKS_PREFIX):
             adapter = hooks.find_adapter(path.removeprefix(HOOKS_PREFIX))
@@ -203,9 +212,11 @@ class RequestRouter:
         app = self._ready_app()  # first, because a starting server does not know its browser sessions yet
         identity = self._access_control.authenticate(request, path)
         query = dict(parse_qsl(request.query.decode("latin-1")))
-        return PageRequest(app, workspace and app.resolve_workspace(workspace, identity), identity, path, query)
+        full_name = app.resolve_workspace(workspace, identity) if workspace else ""
+        return PageRequest(app, full_name, identity, path, query)
 
     def _ready_app(self) -> App:
+        """Return the app. Raise Unavailable while it starts, or after a newer server has upgraded the store."""
         if not self._app.ready:
             raise Unavailable("the server is starting", retryAfterMs=STARTING_RETRY_MS, reason="starting")
         if self._app.newer_schema_version:
@@ -236,6 +247,7 @@ class RequestRouter:
         return await self._answer_program(self._ready_app(), request, path)
 
     async def _answer_program(self, app: App, request: HttpRequest, path: str) -> HttpResponse:
+        """Handle a GET request that is not for a page: health, metrics or the API description."""
         if path == "/health":
             return await self._answer_health(app, request)
         identity = self._access_control.authenticate(request, path)
@@ -312,9 +324,10 @@ def _not_allowed(path: str, allow: str) -> Refused:
 
 
 def _upgrade_required(path: str, method: str) -> Refused:
-    return (
-        Refused(426, "this path accepts WebSocket connections only") if method == "GET" else _not_allowed(path, "GET")
-    )
+    """Return the error for an ordinary request to the path of a stream."""
+    if method == "GET":
+        return Refused(426, "this path accepts WebSocket connections only")
+    return _not_allowed(path, "GET")
 
 
 def _split_workspace(path: str) -> tuple[str, str]:

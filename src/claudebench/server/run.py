@@ -51,7 +51,7 @@ _LOGFMT = structlog.processors.LogfmtRenderer(key_order=("timestamp", "level", "
 
 
 class LogStream:
-    """Writes to standard error. If this fails, such as on a full disk, the command that logs goes on."""
+    """The log's output stream: standard error. A failed write, such as on a full disk, is ignored."""
 
     def __init__(self) -> None:
         self._path: Path | None = None
@@ -73,9 +73,11 @@ class LogStream:
         _redirect_to(path)
 
     def _limit_file(self, path: Path) -> None:
+        """Rotate the log file if it is full."""
         with self._lock:
-            if (own := os.fstat(sys.stderr.fileno())).st_size > FILE_BYTES_MAX:
-                if os.path.samestat(own, path.stat()):  # else another process of the server has renamed it
+            open_file = os.fstat(sys.stderr.fileno())
+            if open_file.st_size > FILE_BYTES_MAX:
+                if os.path.samestat(open_file, path.stat()):  # else another process of the server has renamed it
                     path.replace(f"{path}.1")
                 _redirect_to(path)
 
@@ -89,7 +91,7 @@ def _redirect_to(path: Path) -> None:
 
 
 def run(
-    given: Settings | None, *, json: bool, on_ready: Callback = lambda: None, on_stop: Callback = lambda: None
+    settings: Settings | None, *, json: bool, on_ready: Callback = lambda: None, on_stop: Callback = lambda: None
 ) -> None:
     """Serve until SIGINT, SIGTERM or SIGHUP, then drain and return. `on_stop` is called at the first two.
 
@@ -98,13 +100,18 @@ def run(
     """
     os.umask(0o077)  # commands and their output, which can contain secrets, are in most files
     _freeze_imports()
-    settings, child = (given, None) if given else read_child_spec()  # a child of `--processes` is given none
+    child = None
+    if not settings:  # this is a child of `--processes`
+        settings, child = read_child_spec()
     log = LogStream()
     _configure_logs(log, to_terminal=sys.stderr.isatty() and not settings.log_file)
     if child and settings.log_file:
         log.move_to(settings.log_file)
     settings = _fit_file_limit(settings)
-    with contextlib.nullcontext() if child else _inherit_listener(settings) or _listen(settings) as listener:
+    with contextlib.ExitStack() as closing:
+        listener = None
+        if not child:  # a child receives its connections from the main process
+            listener = closing.enter_context(_inherit_listener(settings) or _listen(settings))
         uvloop.run(_serve(App(settings, child=child), listener, log, on_ready, on_stop, json=json))
 
 
@@ -115,7 +122,8 @@ def _fit_file_limit(settings: Settings) -> Settings:
         SettingsError: the limit is too low for any server.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    connections = 2 * settings.max_connections + settings.max_streams  # as many may wait for tasks
+    # `max_connections` counts twice, because the same number of connections again may wait for tasks.
+    connections = 2 * settings.max_connections + settings.max_streams
     limit = connections + RESERVED_FILES
     permitted = MACOS_FILES_MAX if sys.platform == "darwin" else limit
     if hard != resource.RLIM_INFINITY:
@@ -144,6 +152,7 @@ def _fit_file_limit(settings: Settings) -> Settings:
 async def _serve(
     app: App, listener: socket.socket | None, log: LogStream, on_ready: Callback, on_stop: Callback, *, json: bool
 ) -> None:
+    """Start the app and the HTTP server, report when they are ready, and stop both after a signal or an error."""
     settings = app.settings
     router = RequestRouter(app)
     server = HttpServer(router.answer, router.http_connections, settings)
@@ -160,7 +169,8 @@ async def _serve(
         asyncio.get_running_loop().add_signal_handler(number, stop, number)
 
     async def serve() -> None:
-        # Early hooks wait, or go to another server; an error would block their calls.
+        # In the background or behind a proxy, accept connections only after the start. Early hooks then wait, or go to
+        # another server; an error would block their tool calls.
         if (settings.log_file and not settings.redis_url) or settings.trusted_proxies:
             await asyncio.wait((starting,))
         await server.serve(listener)
@@ -190,7 +200,7 @@ async def _serve(
         await asyncio.wait((serving, starting))
         await processes.stop()
         await app.stop()
-        _exit_after_timeout(code=1 if sys.exc_info()[0] else 0)
+        _exit_after_timeout(code=0 if sys.exception() is None else 1)
 
 
 def _freeze_imports() -> None:
@@ -229,11 +239,14 @@ async def _drain_and_stop(router: RequestRouter, server: HttpServer, processes: 
 
 def _inherit_listener(settings: Settings) -> socket.socket | None:
     """Return the socket that an automatic start passes as standard input, if it has the address of the settings."""
-    with suppress(OSError), socket.socket(fileno=os.dup(0)) as given:
-        if given.getsockname()[1:2] == (settings.port,):
+    with suppress(OSError), socket.socket(fileno=os.dup(0)) as inherited:
+        address = inherited.getsockname()  # host and port, or the path of a Unix socket
+        has_our_port = address[1:2] == (settings.port,)
+        if has_our_port:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # else the store would keep the port after a crash
-            if given.getsockname()[0] == socket.getaddrinfo(settings.host, None, given.family)[0][4][0]:
-                return given.dup()
+            *_, our_address = socket.getaddrinfo(settings.host, None, inherited.family)[0]
+            if address[0] == our_address[0]:
+                return inherited.dup()
     return None
 
 
@@ -250,7 +263,12 @@ def _listen(settings: Settings) -> socket.socket:
         if (settings.data_dir / "lock").exists():
             with DataDir(settings.data_dir):
                 pass  # raises DataDirInUse if another server runs here: a better message than a port in use
-        name, example = ("port", settings.port % 65_535 + 1) if error.errno in PORT_ERRORS else ("host", '"127.0.0.1"')
+        if error.errno in PORT_ERRORS:
+            name = "port"
+            example = str(settings.port % 65_535 + 1)
+        else:
+            name = "host"
+            example = '"127.0.0.1"'
         raise SettingsError(
             f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); choose another with "
             f"`{name} = {example}` in {user_file()}, or with: claudebench up --{name} {example}"
@@ -302,7 +320,7 @@ def _configure_logs(stream: LogStream, *, to_terminal: bool) -> None:
 
 
 def _mask_secrets(_logger: Any, _method: str, event: Any) -> Any:
-    """Errors and tracebacks may quote the input of an agent."""
+    """Mask the secrets in a log entry, because errors and tracebacks may quote an agent's input."""
     return {name: masked(value) if isinstance(value, str) else value for name, value in event.items()}
 
 
@@ -314,4 +332,4 @@ def _render_line(logger: Any, method: str, event: Any) -> str:
 
 
 def _escape_controls(text: str) -> str:
-    return "".join(each if each.isprintable() or each in "\n\t" else repr(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() or char in "\n\t" else repr(char)[1:-1] for char in text)

@@ -53,7 +53,11 @@ class ChildSpec(NamedTuple):
 
 
 class ServerStore:
-    """`blocking` is a separate connection for reads that wait for new events. `durability` is that of the start."""
+    """A server's connections to its store, and the embedded store if this process runs one.
+
+    `blocking` is a separate connection for reads that wait for new events. `durability` describes what a crash can
+    lose, as determined at the start.
+    """
 
     connection: Connection
     blocking: Connection
@@ -100,7 +104,10 @@ class ServerStore:
             closing.push_async_callback(self.blocking.close)
 
     async def _check_requirements(self, trial: Connection) -> None:
-        """Use a connection of its own, because one that confirms changes does not stay open without `WAIT`."""
+        """Raise SettingsError if an external store does not meet the server's requirements.
+
+        `trial` is a separate connection, because one that confirms changes does not stay open without `WAIT`.
+        """
         await trial.open(EXTERNAL_WITHIN_S)
         try:
             flaws = await find_flaws(trial, self._settings)
@@ -109,7 +116,7 @@ class ServerStore:
         if LATE_STREAMS in flaws:
             log.warning(LATE_STREAMS, fix=flaws.pop(LATE_STREAMS))
         if flaws:
-            raise SettingsError(". Also, ".join(map("; ".join, flaws.items())))
+            raise SettingsError(". Also, ".join(f"{flaw}; {fix}" for flaw, fix in flaws.items()))
 
     async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
         """Compare the store with what the servers of this directory have acknowledged, and keep doing so."""
@@ -119,19 +126,24 @@ class ServerStore:
         name = f"{WITNESS_FILE}{suffix}"
         folder = self._data_dir.path
         path = folder / (f"{name}.{self._child.slot}" if self._child else name)
-        former = {*folder.glob(f"{name}.*")} - {folder / f"{name}.{slot}" for slot in range(self._settings.processes)}
-        is_only = is_embedded and self._settings.processes == 1 and not former  # children have other numbers
+        # An earlier run with more processes has left files that no process uses now.
+        slot_files = {folder / f"{name}.{slot}" for slot in range(self._settings.processes)}
+        leftover_files = set(folder.glob(f"{name}.*")) - slot_files
+        is_only_writer = is_embedded and self._settings.processes == 1 and not leftover_files
         file = WitnessFile(path, must_sync=is_embedded and not is_synced, is_store_synced=is_synced)
         closing.callback(file.close)
-        self.halts_file = None if self._child else file.path and file.path.with_name(f"halts{suffix}.json")
-        witness = Witness(self.connection, file, servers.name, lambda: servers.processes, is_embedded=is_only)
+        self.halts_file = None
+        if file.path and not self._child:
+            self.halts_file = file.path.with_name(f"halts{suffix}.json")
+        witness = Witness(self.connection, file, servers.name, lambda: servers.processes, is_embedded=is_only_writer)
         closing.push_async_callback(witness.stop)
         await witness.start()
-        for each in former:
-            each.unlink(missing_ok=True)
+        for leftover in leftover_files:
+            leftover.unlink(missing_ok=True)
         return witness
 
     async def _address(self, closing: AsyncExitStack) -> StoreAddress:
+        """Return the store's address. If this process owns the embedded store, start it first."""
         settings = self._settings
         if settings.redis_url:
             return StoreAddress.from_url(settings.redis_url)
@@ -182,7 +194,7 @@ def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> 
 
 
 def read_tokens_again(data_dir: Path) -> ServerTokens:
-    """Return the tokens as they are now. A deleted one is created anew, and none matches a file that is unusable."""
+    """Read the token files again. A deleted file is recreated; an unusable one yields a token that nobody knows."""
 
     def read(name: str) -> str:
         try:

@@ -50,7 +50,7 @@ def make_subscribers(server: Services, runner: Callable[[], CommandRunner]) -> S
         read_pause=server[DeliveryPause].refresh,
     )
     return SubscriberService(
-        [each.create_subscription(server.by_type, runner) for each in subscribers],
+        [subscriber.create_subscription(server.by_type, runner) for subscriber in subscribers],
         dependencies,
         server[ComponentStore],
         Rotation(server[Workspaces]),

@@ -117,7 +117,7 @@ async def test_a_loss_stays_until_it_is_settled(
     await undo(operator, ada.name)
     assert await list_losses(operator) == []
     events = await read_page(operator, f"/w/{app['workspace']}/events?q=type:undo.*")
-    assert f"Undid {app['call']} in 1 file. To take it back:" in events
+    assert f"Undid {app['call']} in 1 file. To undo it:" in events
 
 
 async def test_a_page_does_not_depend_on_the_snapshots(tmp_path: Path, shop: Path) -> None:

@@ -46,20 +46,24 @@ if TYPE_CHECKING:
 READ_METHODS = frozenset({"GET", "HEAD"})
 SESSION_PATH = "/session"
 CHECK_EVERY_S = 1.0
-PERSONS = ROLES["person"]
-UNCHECKED = (b"", UNKNOWN_SESSION)
+PERSON_ROLES = ROLES["person"]  # the roles that have a human's rights, such as approving a tool call
+UNCHECKED = (b"", UNKNOWN_SESSION)  # a connection whose sender was not checked counts as an agent
 LOCAL_PROXIES = read_networks("127.0.0.1,::1")  # trusted by default on a shared server
 
 
 class AccessControl:
+    """Authenticates requests, signs browsers in and out, and closes connections whose credential was revoked."""
+
     def __init__(self, app: App) -> None:
         self._app = app
         self._policy = AccessPolicy(app.settings, self._read_tokens, TaskTokens(app.signing_key))
         self._sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
-        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str, Identity]] = {}  # of the last request
-        # The Authorization header of a connection, and the agent session that may not use it as a person, or ''.
+        # Both dicts identify a connection by its `closed` future.
+        # The last request with a credential on each connection, with its path and identity.
+        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str, Identity]] = {}
+        # Each connection's Authorization header, and the agent session that opened the connection ('' for none).
         self._senders: WeakKeyDictionary[asyncio.Future[None], tuple[bytes, str]] = WeakKeyDictionary()
 
     def check_headers(self, request: HttpRequest) -> None:
@@ -71,32 +75,41 @@ class AccessControl:
         if not self._policy.members and self._app.ready:
             self._policy.members = self._app.services[Members]
         is_shared = self._policy.members and self._policy.members.hosts
-        if proxies := self._proxies or (is_shared and LOCAL_PROXIES):
+        proxies = self._proxies
+        if is_shared and not proxies:
+            proxies = LOCAL_PROXIES
+        if proxies:
             with suppress(ValueError):
-                # Clients can send the earlier entries. The loopback address of a proxy is not that of this machine.
+                # Only the last entry comes from the proxy; a client can forge the others. A loopback address is
+                # ignored, because it means the proxy's machine and not this one.
                 forwarded = dict(request.header_list).get(b"x-forwarded-for", b"")
                 client = ip_address(forwarded.decode().split(",")[-1].strip())
-                if not client.is_loopback and any(ip_address(request.address) in each for each in proxies):
+                if not client.is_loopback and any(ip_address(request.address) in network for network in proxies):
                     request.address = str(client)
         try:
             request.headers = self._policy.check_headers(request.header_list)
         except Refused as error:
-            if error.kind == "host" and not self._app.ready:  # it may be that of members, whose workers must go on
+            # A starting server does not know its members' host names yet, and their workers must retry.
+            if error.kind == "host" and not self._app.ready:
                 raise Unavailable("the server is starting", reason="starting") from None
             if error.kind:
                 self.record_denied(error, error.kind, request)
             raise
 
     async def check_sender(self, request: HttpRequest, path: str) -> None:
-        """Find out whether an agent has sent the token of a person. The result is kept for the connection."""
+        """Find out whether an agent has sent a user's token. The result is kept for the connection."""
         closed = request.connection.closed
         header = request.headers[b"authorization"]
-        if not self._app.ready or self._senders.get(closed, UNCHECKED)[0] == header:
+        if not self._app.ready:
+            return
+        checked_header, _ = self._senders.get(closed, UNCHECKED)
+        if checked_header == header:
             return
         self._policy.members = self._app.services[Members]
         with suppress(Unauthorized):  # it is reported later
             session = UNKNOWN_SESSION
-            if self._policy.authenticate(request.headers, path, request.peer_user, request.address).role in PERSONS:
+            identity = self._policy.authenticate(request.headers, path, request.peer_user, request.address)
+            if identity.role in PERSON_ROLES:
                 session = await find_calling_session(request.protocol.transport, self._app.services[SessionDirectory])
             self._senders[closed] = header, session
 
@@ -122,10 +135,14 @@ class AccessControl:
         user = request.peer_user
         identity = self._find_session(request) if b"cookie" in headers else None
         has_credential = identity or b"authorization" in headers
-        if not identity:  # a browser is not checked for its parents, because an agent may have opened it for the person
+        if not identity:
             identity = self._policy.authenticate(headers, path, user, request.address)
-            if identity.role in PERSONS and (session := self._senders.get(request.connection.closed, UNCHECKED)[1]):
-                identity = replace(identity, role="agent", session=session)
+            # An agent that sends a user's token still has only an agent's rights. A browser session is exempt, because
+            # an agent may have opened the browser for the user.
+            if identity.role in PERSON_ROLES:
+                _, agent_session = self._senders.get(request.connection.closed, UNCHECKED)
+                if agent_session:
+                    identity = replace(identity, role="agent", session=agent_session)
         if identity.task and (request.method != "POST" or path in (SESSION_PATH, MCP_PATH) or HOOKS_PREFIX in path):
             raise Unauthorized(f"this token is for commands about the task {identity.task} only")
         if has_credential:
@@ -135,19 +152,25 @@ class AccessControl:
         return identity
 
     def _find_session(self, request: HttpRequest) -> Identity | None:
+        """Return the identity of the request's browser session, or None if it has none."""
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
         identity = self._sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
-        is_local = identity and not identity.member and self.is_own_user(request)
-        return identity and replace(identity, address="" if is_local else request.address)
+        if not identity:
+            return None
+        is_local = not identity.member and self.is_own_user(request)
+        return replace(identity, address="" if is_local else request.address)
 
     def _close_revoked(self) -> None:
-        """Check the last request of each connection again, which also starts the next round."""
+        """Close each connection whose last request would no longer get the same rights.
+
+        `find_identity` adds the valid connections to `_admitted` again, and schedules the next check.
+        """
         admitted = self._admitted
         self._admitted = {}
-        for closed, (request, path, former) in admitted.items():
+        for closed, (request, path, before) in admitted.items():
             with suppress(Unauthorized):  # a second cookie can still be valid, but it has other rights
-                now = former if closed.done() else self.find_identity(request, path)
-                if (now.member, now.role, now.is_phone) == (former.member, former.role, former.is_phone):
+                now = before if closed.done() else self.find_identity(request, path)
+                if (now.member, now.role, now.is_phone) == (before.member, before.role, before.is_phone):
                     continue
             request.protocol.abort()
 
@@ -155,8 +178,10 @@ class AccessControl:
         """Return the tokens in the data directory, where the user can replace them at any time."""
         app = self._app
         if app.ready and monotonic() - self._tokens_read_s >= CHECK_EVERY_S:
-            app.tokens, self._tokens_read_s = read_tokens_again(app.data_dir.path), monotonic()
-            if (servers := app.services[Servers]).tokens:
+            app.tokens = read_tokens_again(app.data_dir.path)
+            self._tokens_read_s = monotonic()
+            servers = app.services[Servers]
+            if servers.tokens:
                 servers.set_tokens(app.tokens.secret(app.settings))
         return app.tokens
 
@@ -165,10 +190,18 @@ class AccessControl:
         return self._policy.is_own_user(request.headers, request.peer_user)
 
     def prove_operator_token(self, request: HttpRequest) -> bytes:
-        """Return the proof without which the command line does not send the token; it is empty during the start."""
-        client, server = map(request.protocol.transport.get_extra_info, ("peername", "sockname"))
+        """Return a proof that this server knows the operator token, or b'' while it starts.
+
+        The command line requires this proof before it sends the token.
+        """
+        client = request.protocol.transport.get_extra_info("peername")
+        server = request.protocol.transport.get_extra_info("sockname")
         tokens = self._read_tokens()
-        return prove_token(tokens.operator, client[1], server[1]) if tokens and client and server else b""
+        if not (tokens and client and server):
+            return b""
+        client_port = client[1]
+        server_port = server[1]
+        return prove_token(tokens.operator, client_port, server_port)
 
     async def create_login_code(self, request: HttpRequest) -> HttpResponse:
         """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
@@ -176,15 +209,17 @@ class AccessControl:
         identity = self.authenticate(request, SESSION_PATH)
         if identity.session:
             identity.check_right("signing in", "person")
-        if is_phone := request.query == b"phone":
-            identity = replace(identity, is_phone=True, machine=identity.machine and "phone", address="")
+        is_phone = request.query == b"phone"
+        if is_phone:
+            identity = replace(identity, is_phone=True, machine="phone" if identity.machine else "", address="")
         code = self._sessions.create_code(None if is_phone else _direct_user(request), identity)
         await self._app.services[Servers].change_login_codes("add", code)
         return HttpResponse(200, encode_json({"loginCode": code, "publicUrl": self._public_url()}))
 
     async def log_in(self, request: HttpRequest) -> HttpResponse:
         """Return the page that starts a browser session, or the reason why the code does not."""
-        if not (code := dict(parse_qsl(request.query.decode("latin-1"))).get("code")):
+        code = dict(parse_qsl(request.query.decode("latin-1"))).get("code")
+        if not code:
             return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
         session = self._sessions.start(code, _direct_user(request))
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
@@ -208,7 +243,7 @@ class AccessControl:
             self._app.security_events.record_denied_request(error, kind, request.address, request.path)
 
     def _session_secret(self, name: str) -> bytes:
-        """Return the key that signs the browser sessions of a person. A new token ends them."""
+        """Return the key that signs a user's browser sessions. A new token ends them."""
         self._read_tokens()
         return self._app.signing_key(name)
 

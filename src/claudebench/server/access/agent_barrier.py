@@ -1,6 +1,6 @@
-"""Finds the agent session from whose processes a connection comes, so that a person's token gives it no rights.
+"""Finds the agent session that opened a connection, so that an agent gains no rights from a user's token.
 
-Only the system is asked: which process holds the socket, and which are its parents. A detached process escapes.
+The operating system reports which process holds the socket, and its ancestors. A detached process is not detected.
 """
 
 from __future__ import annotations
@@ -20,11 +20,15 @@ UNKNOWN_SESSION = "an agent"
 
 
 async def find_calling_session(transport: asyncio.Transport, sessions: SessionDirectory) -> str:
-    """Return the name of the session, or ''. A client that has gone before it was found counts as an agent."""
+    """Return the name of the agent session whose process, or a descendant of it, opened a connection; else ''.
+
+    A client that disconnects before it is identified counts as an agent.
+    """
     by_process = await sessions.list_processes()
-    # A parent of the server is a terminal or a service manager that a hook has wrongly named, or else owns the server.
-    own_parents = set(find_parents(os.getpid())) if by_process else set()
-    if all(each.pid in own_parents for each in by_process):
+    # Ignore the server's ancestors. Such a process is a terminal or service manager that a hook has wrongly reported as
+    # an agent, or an agent that controls the server anyway.
+    server_ancestors = set(find_parents(os.getpid())) if by_process else set()
+    if all(process.pid in server_ancestors for process in by_process):
         return ""
     if transport.is_closing():
         return UNKNOWN_SESSION
@@ -33,13 +37,15 @@ async def find_calling_session(transport: asyncio.Transport, sessions: SessionDi
             ancestors = await asyncio.to_thread(_read_peer_ancestors, connection)
     except (OSError, ValueError):
         return UNKNOWN_SESSION
-    for each in ancestors:
-        if each.pid not in own_parents and each in by_process and await sessions.is_registered(by_process[each]):
-            return by_process[each].instance_id
+    for process in ancestors:
+        is_agent = process.pid not in server_ancestors and process in by_process
+        if is_agent and await sessions.is_registered(by_process[process]):
+            return by_process[process].instance_id
     return ""
 
 
 def _read_peer_ancestors(connection: ConnectedSocket) -> list[Process]:
+    """Return the process at the other end of a connection, followed by its ancestors."""
     pid = find_peer_process(connection)
     if not pid:
         return []

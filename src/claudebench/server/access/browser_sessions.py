@@ -30,23 +30,32 @@ SESSION_S = 12 * 3600
 PHONE_CODE_WITHIN_S = 300
 PHONE_SESSION_S = 7 * 24 * 3600
 KEY_HEADER = b"claudebench-session-key"
-ROOT = 0
+ROOT = 0  # the user id
 
 
 class BrowserSession(NamedTuple):
+    """The credentials of a browser that has signed in, and how long they are valid."""
+
     cookie: str
     key: str
     valid_s: int
 
 
 class BrowserSessions:
+    """Issues and verifies login codes and cookies, both of the form `member.expiry.user.identity.nonce.signature`.
+
+    `secret` returns the key that signs for a member, or with '' for the owner. `clock` returns seconds.
+    """
+
     def __init__(self, secret: Callable[[str], bytes], clock: Callable[[], float] = time.time) -> None:
-        """`secret` returns the key that signs for a member, or with '' for the owner. `clock` returns seconds."""
         self._secret = secret
         self._clock = clock
 
     def create_code(self, user: int | None, identity: Identity) -> str:
-        """Return a code that starts a session. `user` requested it; None through a proxy, from afar or for a phone."""
+        """Return a code that starts a session.
+
+        `user` is the id of the local user who requested it; None through a proxy, from another machine or for a phone.
+        """
         return self._issue("code", PHONE_CODE_WITHIN_S if identity.is_phone else CODE_WITHIN_S, user, identity)
 
     def start(self, code: str, user: int | None) -> BrowserSession | None:
@@ -54,7 +63,8 @@ class BrowserSessions:
         if not (identity := self.read_identity(code, user, "code")):
             return None
         valid_s = PHONE_SESSION_S if identity.is_phone else SESSION_S
-        cookie = self._issue("cookie", valid_s, user if code.split(".")[2] else None, identity)
+        _member, _expires, owner, *_ = code.split(".")
+        cookie = self._issue("cookie", valid_s, user if owner else None, identity)
         return BrowserSession(cookie, self._sign("key", cookie), valid_s)
 
     def find_identity(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Identity | None:
@@ -67,12 +77,14 @@ class BrowserSessions:
         if cookies is None or b"authorization" in headers or not (is_read or b"origin" in headers):
             return None
         name = cookie_name(headers)
-        pairs = (each.strip().partition("=") for each in cookies.decode("latin-1").split(";"))
-        for cookie in (value for key, _, value in pairs if key == name):
+        for pair in cookies.decode("latin-1").split(";"):
+            key, _, cookie = pair.strip().partition("=")
+            if key != name:
+                continue
             if identity := self.read_identity(cookie, user):
                 has_key = hmac.compare_digest(headers.get(KEY_HEADER, b""), self._sign("key", cookie).encode())
-                is_person = is_read or has_key or identity.role == "viewer"
-                return identity if is_person else msgspec.structs.replace(identity, role="agent")
+                keeps_role = is_read or has_key or identity.role == "viewer"
+                return identity if keeps_role else msgspec.structs.replace(identity, role="agent")
         return None
 
     def read_identity(self, text: str, user: int | None, purpose: str = "cookie") -> Identity | None:
@@ -86,18 +98,22 @@ class BrowserSessions:
         return msgspec.json.decode(urlsafe_b64decode(identity + "=="), type=Identity)
 
     def _issue(self, purpose: str, valid_s: int, user: int | None, identity: Identity) -> str:
+        """Return a signed code or cookie that contains the identity."""
         encoded = urlsafe_b64encode(msgspec.json.encode(identity)).decode().rstrip("=")
-        fields = identity.member, int(self._clock()) + valid_s, "" if user is None else user, encoded
-        content = ".".join(map(str, (*fields, secrets.token_hex(8))))
+        expires = int(self._clock()) + valid_s
+        owner = "" if user is None else user
+        content = f"{identity.member}.{expires}.{owner}.{encoded}.{secrets.token_hex(8)}"
         return f"{content}.{self._sign(purpose, content)}"
 
     def _sign(self, purpose: str, content: str) -> str:
-        return hmac.digest(self._secret(content.partition(".")[0]), f"{purpose} {content}".encode(), "sha256").hex()
+        member, _, _ = content.partition(".")
+        return hmac.digest(self._secret(member), f"{purpose} {content}".encode(), "sha256").hex()
 
 
 def cookie_name(headers: dict[bytes, bytes]) -> str:
     """Return a name with the port, since servers on all ports of a host share their cookies."""
-    port = headers[b"host"].decode("latin-1").rpartition("]")[2].partition(":")[2]
+    _, _, after_ipv6_address = headers[b"host"].decode("latin-1").rpartition("]")
+    _, _, port = after_ipv6_address.partition(":")
     return f"claudebench-session-{port}" if port.isdigit() else "claudebench-session"
 
 

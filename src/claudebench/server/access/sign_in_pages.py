@@ -25,7 +25,8 @@ def login_page(cookie_name: str, session: BrowserSession, *, is_https: bool) -> 
 
     page = render_plain(200, "You are signed in.", session_key=session.key)
     cookie = f"{cookie_name}={session.cookie}; Path=/; HttpOnly; SameSite=Lax; Max-Age={session.valid_s}"
-    cookie += "; Secure" if is_https else ""
+    if is_https:
+        cookie += "; Secure"
     return HttpResponse(page.status, page.body, (*page.headers, (b"set-cookie", cookie.encode())))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
@@ -33,9 +33,18 @@ VERBS = (
 """The first words of an activity that has an object, see `domains/sessions/activity.py`."""
 
 
+class AgentStatus(NamedTuple):
+    """How a row shows an agent's state: an icon with its CSS class, and words such as `Editing` and `app.py`."""
+
+    icon: str
+    icon_class: str
+    verb: str
+    object: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class AgentRow:
-    """A session, a subagent or a worker program. `question` is its question that waits for a person."""
+    """A session, a subagent or a worker program. `question` is its tool call that waits for approval."""
 
     session: SessionInfo
     question: Question | None = None
@@ -56,8 +65,8 @@ class AgentRow:
 
     @property
     def whose(self) -> str:
-        """The person and the machine on a shared server, else ''."""
-        return " on ".join(each for each in (self.session.person, self.session.machine) if each)
+        """The user and the machine on a shared server, else ''."""
+        return " on ".join(name for name in (self.session.person, self.session.machine) if name)
 
     @property
     def program(self) -> str:
@@ -65,7 +74,7 @@ class AgentRow:
 
     @property
     def is_person(self) -> bool:
-        """Whether a person at a terminal has this session: it has another name than an agent, and sends no hooks."""
+        """Whether this is a human at a terminal: the session's program is no known agent, and it sends no hooks."""
         session = self.session
         return (
             bool(session.agent) and session.agent not in KNOWN_AGENTS and session.guarded and session.seen_ms is UNSET
@@ -95,49 +104,51 @@ class AgentRow:
     @property
     def silent_ms(self) -> int:
         """The time since its last hook if it is silent, else 0."""
-        return self.session.seen_ms or 0 if self.is_silent else 0
+        if not self.is_silent:
+            return 0
+        return self.session.seen_ms or 0
 
     @property
     def icon(self) -> str:
-        return self._state[0]
+        return self._status.icon
 
     @property
     def icon_class(self) -> str:
-        return self._state[1]
+        return self._status.icon_class
 
     @property
     def verb(self) -> str:
-        """What it does, such as `Editing`. The rest is the code `object`."""
-        return self._state[2]
+        """What the agent does, such as `Editing`. `object` is the file or command that follows this word."""
+        return self._status.verb
 
     @property
     def object(self) -> str:
-        return self._state[3]
+        return self._status.object
 
     @property
-    def _state(self) -> tuple[str, str, str, str]:
+    def _status(self) -> AgentStatus:
         session = self.session
-        verb = next((each for each in VERBS if session.activity.startswith(f"{each} ")), "")
+        verb = next((prefix for prefix in VERBS if session.activity.startswith(f"{prefix} ")), "")
         if session.state == "ended":
-            state = "pending", "quiet", "Ended", ""
+            status = AgentStatus("pending", "quiet", "Ended")
         elif self.question:
-            state = "ask", "is-accent", "Asks to run", self.question.call
+            status = AgentStatus("ask", "is-accent", "Asks to run", self.question.call)
         elif self.asks:
-            state = "ask", "is-accent", "Asks you", self.asks
+            status = AgentStatus("ask", "is-accent", "Asks you", self.asks)
         elif not session.guarded:
-            state = "warn", "is-unsure", "Not guarded", ""
+            status = AgentStatus("warn", "is-unsure", "Not guarded")
         elif self.is_person:
-            state = "in_progress", "", "Has a task", ""
+            status = AgentStatus("in_progress", "", "Has a task")
         elif session.silent:
-            state = "silent", "is-unsure", "Silent", ""
+            status = AgentStatus("silent", "is-unsure", "Silent")
         elif session.waits_for and not verb:
-            state = "lock", "", "Waits for", session.waits_for
+            status = AgentStatus("lock", "", "Waits for", session.waits_for)
         elif session.state == "idle":
-            state = "pending", "quiet", "Idle", ""
+            status = AgentStatus("pending", "quiet", "Idle")
         else:
-            thing = session.activity.removeprefix(f"{verb} ") if verb else ""
-            state = "in_progress", "", (verb or session.activity).capitalize(), thing
-        return state
+            object_ = session.activity.removeprefix(f"{verb} ") if verb else ""
+            status = AgentStatus("in_progress", "", (verb or session.activity).capitalize(), object_)
+        return status
 
 
 async def read_agents_and_questions(page: PageRequest) -> tuple[list[AgentRow], list[Question]]:
@@ -146,9 +157,9 @@ async def read_agents_and_questions(page: PageRequest) -> tuple[list[AgentRow], 
     Each subagent is below its session, and ended sessions are last. People in a terminal without a task are left out.
     """
     listed, asked = await asyncio.gather(page.read_all("session.list", limit=LIMIT), page.read_all("approval.list"))
-    questions = {(each.workspace, each.instance_id): each for each in reversed(asked.questions)}
-    rows = [AgentRow(each, questions.get((each.workspace, each.instance_id))) for each in listed.sessions]
-    return [each for each in rows if each.session.task or not each.is_person], asked.questions
+    questions = {(question.workspace, question.instance_id): question for question in reversed(asked.questions)}
+    rows = [AgentRow(session, questions.get((session.workspace, session.instance_id))) for session in listed.sessions]
+    return [row for row in rows if row.session.task or not row.is_person], asked.questions
 
 
 def running_agents(rows: Iterable[AgentRow]) -> list[AgentRow]:
@@ -156,7 +167,7 @@ def running_agents(rows: Iterable[AgentRow]) -> list[AgentRow]:
 
     A worker is left out while an agent that it runs shows its task.
     """
-    running = [each for each in rows if each.session.state != "ended" and not each.session.parent]
-    tasks = {each.task_key for each in running if each.session.agent and each.session.task}
-    running = [each for each in running if each.session.agent or each.task_key not in tasks]
-    return sorted(running, key=lambda each: each.session.state != "working")
+    running = [row for row in rows if row.session.state != "ended" and not row.session.parent]
+    tasks = {row.task_key for row in running if row.session.agent and row.session.task}
+    running = [row for row in running if row.session.agent or row.task_key not in tasks]
+    return sorted(running, key=lambda row: row.session.state != "working")

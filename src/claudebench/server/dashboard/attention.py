@@ -1,4 +1,4 @@
-"""What needs a person: questions, deadlocks, failed tasks, silent agents, halts, open circuits and dead letters."""
+"""What needs the user: questions, deadlocks, failed tasks, silent agents, halts, open circuits and dead letters."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FAILED_MAX = 100  # tasks of a workspace
 
 
 class AttentionItem(msgspec.Struct, frozen=True):
-    """An item that needs a person. `id` is that of its element on the page `/`, and unique in all workspaces."""
+    """An item that needs the user. `id` is that of its element on the page `/`, and unique in all workspaces."""
 
     workspace: str
     id: str
@@ -38,9 +38,9 @@ class AttentionItem(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Attention:
-    """What needs a person in the workspaces of a page, and their agents.
+    """Everything that needs the user's attention in a page's workspaces, and the agents of these workspaces.
 
-    `member` is that person, and `other_questions` wait for somebody else.
+    `member` is the user's name ('' for the owner). `other_questions` wait for somebody else.
     """
 
     halts: list[HaltInfo]
@@ -62,33 +62,33 @@ class Attention:
 
     @property
     def own_agents(self) -> list[AgentRow]:
-        return [each for each in self.agents if member_of(each.session.instance_id) == self.member]
+        return [agent for agent in self.agents if member_of(agent.session.instance_id) == self.member]
 
     @property
     def silent_agents(self) -> list[AgentRow]:
-        """The sessions that send nothing any more. A silent subagent keeps no task, and its session may go on."""
-        return [each for each in self.own_agents if each.is_silent and not each.session.parent]
+        """The user's silent sessions. Subagents are left out: they hold no task, and their session may continue."""
+        return [agent for agent in self.own_agents if agent.is_silent and not agent.session.parent]
 
     @property
     def asking_agents(self) -> list[AgentRow]:
-        return [each for each in self.own_agents if each.asks]
+        return [agent for agent in self.own_agents if agent.asks]
 
     @property
     def deadlocked(self) -> list[tuple[SessionInfo, str]]:
-        """For each circle of agents that wait for each other's files: the one that has to give way, and all names."""
-        sessions = (agent.session for agent in self.own_agents)
-        return [(each, join_names(sorted(file.holder for file in each.deadlock))) for each in sessions if each.deadlock]
+        """For each cycle of agents that wait for each other's files: the one that has to give way, and all names."""
+        sessions = (agent.session for agent in self.own_agents if agent.session.deadlock)
+        return [(session, join_names(sorted(file.holder for file in session.deadlock or ()))) for session in sessions]
 
     def task_of(self, question: Question) -> SessionTask | None:
         """Return the task of the agent that asks."""
-        for each in self.agents:
-            if (each.session.workspace, each.session.instance_id) == (question.workspace, question.instance_id):
-                return each.session.task or None
+        for agent in self.agents:
+            if (agent.session.workspace, agent.session.instance_id) == (question.workspace, question.instance_id):
+                return agent.session.task or None
         return None
 
     @property
     def items(self) -> list[AttentionItem]:
-        """All that needs a person, in the order of the page `/`."""
+        """All that needs the user, in the order of the page `/`."""
         return [*self._describe_waiting(), *self._describe_failures()]
 
     def _describe_waiting(self) -> Iterator[AttentionItem]:
@@ -105,9 +105,9 @@ class Attention:
         for question in self.questions:
             text = f"{question.instance_id or 'A program'} asks to run {question.call}"
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
-        for each in self.problems.asking:
-            id_ = f"asking-{each.workspace}-{each.id}-{each.epoch}"
-            yield AttentionItem(each.workspace, id_, f"{each.id} waits for your answer: {each.text}")
+        for task in self.problems.asking:
+            id_ = f"asking-{task.workspace}-{task.id}-{task.epoch}"
+            yield AttentionItem(task.workspace, id_, f"{task.id} waits for your answer: {task.text}")
         for agent in self.asking_agents:
             workspace = agent.session.workspace
             name = agent.session.instance_id
@@ -133,32 +133,40 @@ class Attention:
 
 
 async def read_attention(page: PageRequest) -> Attention:
-    """Return what needs a person in the workspaces of the page."""
+    """Return what needs the user in the workspaces of the page."""
     halted, budgets, problems, (agents, questions) = await asyncio.gather(
         page.read("agent.list_halts"),
         page.read("budget.get"),
         page.read_all("problem.list", limit=FAILED_MAX),
         read_agents_and_questions(page),
     )
-    halts = [each for each in halted.halts if page.workspace in {"", each.workspace} or not each.workspace]
-    own = page.identity.member
-    problems.pauses = [each for each in problems.pauses if member_of(each.instance_id) == own]
-    problems.tasks = [each for each in problems.tasks if each.member == own]
-    problems.asking = [each for each in problems.asking if each.member == own]
+    member = page.identity.member
+
+    def is_on_page(workspace: str) -> bool:
+        return not workspace or page.workspace in {"", workspace}  # '' stands for all workspaces
+
+    problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
+    problems.tasks = [task for task in problems.tasks if task.member == member]
+    problems.asking = [task for task in problems.asking if task.member == member]
     if not page.identity.may_change(""):
         problems.circuits = []
         problems.deliveries = []
         problems.destroyed = []
         problems.loss = ""
-    others = [each for each in questions if (each.member or "") != own]
-    questions = [each for each in questions if (each.member or "") == own]
-    halts = [each for each in halts if (each.member or own) == own]
-    uses = [each for each in budgets.uses if page.workspace in {"", each.workspace} or not each.workspace]
-    reached = [each for each in uses if each.used >= each.limit]
-    return Attention(halts, questions, problems, agents, own, others, reached)
+    halts = [halt for halt in halted.halts if is_on_page(halt.workspace)]
+    return Attention(
+        halts=[halt for halt in halts if not halt.member or halt.member == member],
+        questions=[question for question in questions if (question.member or "") == member],
+        problems=problems,
+        agents=agents,
+        member=member,
+        other_questions=[question for question in questions if (question.member or "") != member],
+        budgets=[use for use in budgets.uses if is_on_page(use.workspace) and use.used >= use.limit],
+    )
 
 
 def halted_agents(halt: HaltInfo) -> str:
+    """Return whose agents a halt stops, as the subject of a sentence."""
     if halt.member:
         return f"The agents of {halt.member}" + (f" in {without_hash(halt.workspace)}" if halt.workspace else "")
     return f"The agents of {without_hash(halt.workspace)}" if halt.workspace else "All agents"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import groupby
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from markupsafe import Markup
 
@@ -27,7 +27,7 @@ STEP_WIDTH = 1000
 STEP_WIDTH_MIN = 3
 STEP_CLASSES = {"wait": "lost", "event": "wait"}  # the classes of other charts that have the right colour
 WORDS = {"working": "worked", "asking": "waited for an answer", "denied": "denied", "silent": "silent"}
-TREND_MIN = 0.25
+TREND_MIN = 0.25  # a change below this share of the highest value counts as steady
 MINUTE_MS = 60_000
 
 
@@ -42,6 +42,14 @@ class StateSpan(Protocol):
     def to_ms(self) -> int: ...
 
 
+class LaneSpan(NamedTuple):
+    """A `StateSpan` as it is drawn in a lane."""
+
+    state: str
+    from_ms: int
+    to_ms: int
+
+
 def sparkline(values: Sequence[float | None], label: str) -> Markup:
     """Return a line from the oldest value to the newest one, with a gap where a value is unknown."""
     known = [value for value in values if value is not None]
@@ -49,27 +57,29 @@ def sparkline(values: Sequence[float | None], label: str) -> Markup:
     step = SPARK_WIDTH / max(len(values) - 1, 1)
     height = SPARK_HEIGHT - 2 * SPARK_MARGIN
     points = [
-        None if value is None else f"{at * step:.4g},{SPARK_HEIGHT - SPARK_MARGIN - height * value / highest:.3g}"
-        for at, value in enumerate(values)
+        None if value is None else f"{index * step:.4g},{SPARK_HEIGHT - SPARK_MARGIN - height * value / highest:.3g}"
+        for index, value in enumerate(values)
     ]
     lines = Markup()
-    for is_known, group in groupby(enumerate(points), key=lambda each: each[1] is not None):
+    for is_known, group in groupby(points, key=lambda point: point is not None):
         if is_known:
-            lines += _line([str(point) for _, point in group])
+            lines += _line([str(point) for point in group])
     return Markup(
         '<svg class="spark" viewBox="0 0 {} {}" preserveAspectRatio="none" role="img" aria-label="{}">{}</svg>'
     ).format(SPARK_WIDTH, SPARK_HEIGHT, f"{label}, {_trend(known)}", lines)
 
 
 def _line(points: list[str]) -> Markup:
-    first, last = (point.partition(",")[0] for point in (points[0], points[-1]))
+    """Return the SVG paths of a line through `x,y` points, and of the area below it."""
+    first_x, _, _ = points[0].partition(",")
+    last_x, _, _ = points[-1].partition(",")
     line = " ".join(points if len(points) > 1 else points * 2)  # a single value is a dot
-    area = f"M{line} {last},{SPARK_HEIGHT} {first},{SPARK_HEIGHT}z"
+    area = f"M{line} {last_x},{SPARK_HEIGHT} {first_x},{SPARK_HEIGHT}z"
     return Markup('<path class="area" d="{}"/><path d="M{}"/>').format(area, line)
 
 
 def _trend(values: Sequence[float]) -> str:
-    """Describe values in a word: those of the last third against those of the first."""
+    """Return the trend in one word, by comparing the mean of the last third of the values with the first third."""
     if not values:
         return "unknown"
     third = max(len(values) // 3, 1)
@@ -93,10 +103,11 @@ def lane(  # noqa: PLR0917 - called from templates
     scale = LANE_WIDTH / max(end_ms - begin_ms, 1)
     times = dict.fromkeys(SPANS, 0)
     drawn = Markup()
-    parts = [(each.state, each.from_ms, min(each.to_ms, end_ms - idle_ms)) for each in spans]
+    parts = [LaneSpan(span.state, span.from_ms, min(span.to_ms, end_ms - idle_ms)) for span in spans]
     if silent_ms:
-        parts.append(("silent", end_ms - silent_ms, end_ms))
-    for state, from_ms, to_ms in sorted(parts, key=lambda each: each[0] != "working"):  # short marks stay visible
+        parts.append(LaneSpan("silent", end_ms - silent_ms, end_ms))
+    # Draw the work first, so that it does not hide the short marks.
+    for state, from_ms, to_ms in sorted(parts, key=lambda span: span.state != "working"):
         begin = max(from_ms, begin_ms)
         end = min(to_ms, end_ms)
         if end >= begin:
@@ -107,11 +118,11 @@ def lane(  # noqa: PLR0917 - called from templates
             drawn += Markup('<rect class="{}" x="{:.4g}" y="{}" width="{:.4g}" height="{}"/>').format(
                 css_class, left, top, width, height
             )
-    found = [f"{WORDS[state]} {_minutes(total)}" for state, total in times.items() if total]
+    durations = [f"{WORDS[state]} {_minutes(total)}" for state, total in times.items() if total]
     return Markup(
         '<svg class="lane" viewBox="0 0 {} 16" preserveAspectRatio="none" role="img" aria-label="{}">'
         '<rect class="base" y="7.5" width="{}" height="1"/>{}</svg>'
-    ).format(LANE_WIDTH, f"{label}: {', '.join(found) or 'no activity'}", LANE_WIDTH, drawn)
+    ).format(LANE_WIDTH, f"{label}: {', '.join(durations) or 'no activity'}", LANE_WIDTH, drawn)
 
 
 def legend(state: str, text: str) -> Markup:
@@ -132,10 +143,12 @@ def bars(values: Sequence[int | None], marked: Sequence[int | None], label: str,
     highest = max(highest, 1, *(value or 0 for value in values))
     step = BARS_WIDTH / len(values)
     drawn = Markup()
-    for at, (value, mark) in enumerate(zip(values, marked, strict=True)):
+    for index, (value, mark) in enumerate(zip(values, marked, strict=True)):
         top = BARS_HEIGHT - round((BARS_HEIGHT - 6) * (value or 0) / highest)
-        drawn += _bar("work", at, step, top, BARS_HEIGHT - top) if value else ""
-        drawn += _bar("fail", at, step, top - 4, 3) if mark else ""
+        if value:
+            drawn += _bar("work", index, step, top, BARS_HEIGHT - top)
+        if mark:
+            drawn += _bar("fail", index, step, top - 4, 3)
     known = [value for value in values if value is not None]
     return Markup('<svg viewBox="0 0 {} {}" preserveAspectRatio="none" role="img" aria-label="{}">{}</svg>').format(
         BARS_WIDTH, BARS_HEIGHT, f"{label}, {_trend(known)}", drawn
@@ -149,7 +162,7 @@ def _bar(css_class: str, index: int, step: float, top: int, height: int) -> Mark
 
 
 def step_bar(begin: float, end: float, kind: str, *, has_failed: bool) -> Markup:
-    """Return the place of a step on the time axis of a trace, where 0 is its begin and 1 its end."""
+    """Return a step's bar on the time axis of a trace. `begin` and `end` are shares of the axis, from 0 to 1."""
     css_class = "fail" if has_failed else STEP_CLASSES.get(kind, "work")
     width = max((end - begin) * STEP_WIDTH, STEP_WIDTH_MIN)
     left = min(begin * STEP_WIDTH, STEP_WIDTH - width)

@@ -32,7 +32,14 @@ def describe_json(value: Raw) -> str:
 
 def describe_input(text: str) -> str:
     """Return the parameters of a tool call, JSON that may be cut off, as `name: value, name: value`."""
-    return JSON_TOKEN.sub(lambda found: f"{found[2]} " if found[2] else found[1] or "", text)
+
+    def simplify(token: re.Match[str]) -> str:
+        string, separator = token.groups()
+        if separator:
+            return f"{separator} "
+        return string or ""  # quotes and braces are dropped
+
+    return JSON_TOKEN.sub(simplify, text)
 
 
 def describe_value(value: Any) -> str:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
 from claudebench.core.log.stream import EventLog
@@ -21,30 +21,39 @@ from claudebench.server.transports.http import encode_json
 if TYPE_CHECKING:
     from claudebench.identity import Identity, Role
     from claudebench.server.app import App
+    from claudebench.undo.model import SavedCall
+
+
+class NavigationEntry(NamedTuple):
+    """A link in the navigation. `name` selects its icon."""
+
+    name: str
+    title: str
+    path: str
+
 
 SECTIONS = (
-    ("now", "Now", "/"),
-    ("tasks", "Tasks", "/tasks"),
-    ("review", "Review", "/review"),
-    ("agents", "Agents", "/agents"),
-    ("schedules", "Schedules", "/schedules"),
-    ("rules", "Rules", "/rules"),
-    ("events", "Events", "/events"),
-    ("server", "Server", "/health"),
+    NavigationEntry("now", "Now", "/"),
+    NavigationEntry("tasks", "Tasks", "/tasks"),
+    NavigationEntry("review", "Review", "/review"),
+    NavigationEntry("agents", "Agents", "/agents"),
+    NavigationEntry("schedules", "Schedules", "/schedules"),
+    NavigationEntry("rules", "Rules", "/rules"),
+    NavigationEntry("events", "Events", "/events"),
+    NavigationEntry("server", "Server", "/health"),
 )
-"""The entries of the navigation: name, title and path."""
 KEYS = "ntrasueh"
 """`g` and one of these keys open the entry at the same position."""
 SERVER_SECTIONS = (
-    ("health", "Health", "/health"),
-    ("webhooks", "Webhooks", "/webhooks"),
-    ("commands", "Commands", "/commands"),
-    ("now", "Traces", "/traces"),
-    ("patterns", "Patterns", "/patterns"),
+    NavigationEntry("health", "Health", "/health"),
+    NavigationEntry("webhooks", "Webhooks", "/webhooks"),
+    NavigationEntry("commands", "Commands", "/commands"),
+    NavigationEntry("now", "Traces", "/traces"),
+    NavigationEntry("patterns", "Patterns", "/patterns"),
 )
 """The pages of the entry Server."""
 
-WAIT_MS = 300
+WAIT_MS = 300  # how long a page waits for the SQL record or the snapshot process
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,9 +129,8 @@ class PageRequest:
     async def read_each(self, command: str, **params: Any) -> dict[str, Any]:
         """Return the result of a command in each workspace of the page."""
         names = await self.workspaces()
-        return dict(
-            zip(names, await asyncio.gather(*(self.read(command, each, **params) for each in names)), strict=True)
-        )
+        results = await asyncio.gather(*(self.read(command, name, **params) for name in names))
+        return dict(zip(names, results, strict=True))
 
     async def workspaces(self, beginning: str = "") -> list[str]:
         """Return the workspaces that the page covers, the last changed first, at most 50.
@@ -130,7 +138,7 @@ class PageRequest:
         With `beginning`, return only those whose name starts with it, in any case.
         """
         names = [self.workspace] if self.workspace else await self.all_workspaces()
-        return [each for each in names if each.lower().startswith(beginning.lower())]
+        return [name for name in names if name.lower().startswith(beginning.lower())]
 
     async def all_workspaces(self) -> list[str]:
         """Return the 50 workspaces that changed last, also if the page covers only one."""
@@ -149,21 +157,37 @@ async def read_record(page: PageRequest, command: str, workspace: str, **params:
         return await page.read(command, workspace, after=position, timeoutMs=WAIT_MS, **params)
 
 
-async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> dict[str, Any] | None:
-    """Return the values of `saved_calls.html`, or None unless the operator requests the page.
+class SavedCallsSection(NamedTuple):
+    """The values of `saved_calls.html`: the tool calls of an agent or task that can be undone.
 
-    The process of the snapshots gets one request after each change, so an open page does not keep it running.
+    `calls` comes from `undo.list`, and is None without a reply. `at_ms` is when it was read, or 0 if the reply is late.
     """
 
-    async def read() -> tuple[Any, int]:
+    workspace: str
+    target: str
+    calls: list[SavedCall] | None
+    at_ms: int
+
+
+async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> SavedCallsSection | None:
+    """Return the calls of an agent or task that can be undone, or None unless the operator requests the page.
+
+    The reply is cached until the next change, so that an open page does not keep the snapshot process running.
+    """
+
+    async def read() -> tuple[list[SavedCall] | None, int]:
         with suppress(ClaudeBenchError):
             return (await page.read("undo.list", workspace, target=target)).calls, page.now_ms
         return None, page.now_ms
 
     if not page.may("undo.list"):
         return None
-    lists = page.app.services[UndoEvents].lists
-    reading = lists[workspace, target] = lists.get((workspace, target)) or asyncio.create_task(read())
+    cache = page.app.services[UndoEvents].lists
+    if (workspace, target) not in cache:
+        cache[workspace, target] = asyncio.create_task(read())
+    reading = cache[workspace, target]
     await asyncio.wait([reading], timeout=WAIT_MS / 1000)
-    calls, at_ms = reading.result() if reading.done() else (None, 0)
-    return {"workspace": workspace, "target": target, "calls": calls, "at_ms": at_ms}
+    if not reading.done():
+        return SavedCallsSection(workspace, target, calls=None, at_ms=0)
+    calls, at_ms = reading.result()
+    return SavedCallsSection(workspace, target, calls, at_ms)

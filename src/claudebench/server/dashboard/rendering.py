@@ -62,7 +62,8 @@ async def render(content: PageContent, page: PageRequest) -> HttpResponse:
     except ClaudeBenchError:
         if content.needs_store:
             raise
-    _short_names.set(names := shorten_workspaces(page.app.services[Workspaces].visible_to(page.identity)))
+    names = shorten_workspaces(page.app.services[Workspaces].visible_to(page.identity))
+    _short_names.set(names)
     template = _environment().get_template(content.template)
     body = template.render(
         content.values,
@@ -126,16 +127,17 @@ def finalize(value: object) -> object:
 
 
 def show_controls(text: str) -> str:
-    """Return a text with visible control characters. Those of bidirectional text make it look like another one."""
+    """Return a text with its control characters escaped. Bidirectional controls could otherwise disguise it."""
     if text.isprintable() or text.replace("\n", "").replace("\t", "").isprintable():
         return text
-    return "".join(each if each.isprintable() or each in UNSEEN_BUT_HARMLESS else repr(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() or char in UNSEEN_BUT_HARMLESS else repr(char)[1:-1] for char in text)
 
 
 def format_command(text: str) -> Markup:
-    """Return a command line as it should be read before it runs.
+    """Return a command line as HTML, for a user who reviews it before it runs.
 
-    Empty lines could move a part of it out of the window. No line ends within the hyphens of an option like `--force`.
+    Empty lines are removed, because they could push a part out of view. An option like `--force` never wraps at its
+    leading hyphens.
     """
     shown = str(escape(show_controls(EMPTY_LINES.sub("\n", text))))
     return Markup(OPTION.sub(r'<span class="unbroken">\1</span>', shown))  # noqa: S704

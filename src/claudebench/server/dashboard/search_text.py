@@ -12,20 +12,27 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 TEXT_MAX = 500
-_PART = re.compile(r'(?:([A-Za-z]+):)("[^"]*"?|\S*)|\S+')
+_PART = re.compile(r'(?P<name>[A-Za-z]+):(?P<value>"[^"]*"?|\S*)|\S+')
 
 
 @dataclass(frozen=True, slots=True)
 class SearchText:
-    """The values of the fields, and the other words. `hint` is the field that was probably meant, or ''."""
+    """A parsed search: its `name:value` fields and other words. `hint` corrects a misspelt field name, or is ''."""
 
     fields: dict[str, str]
     words: str = ""
     hint: str = ""
 
     def __str__(self) -> str:
-        values = ((name, f'"{value}"' if " " in value else value) for name, value in self.fields.items() if value)
-        return " ".join([*(f"{name}:{value}" for name, value in values), *([self.words] if self.words else [])])
+        parts = []
+        for name, value in self.fields.items():
+            if " " in value:
+                parts.append(f'{name}:"{value}"')
+            elif value:
+                parts.append(f"{name}:{value}")
+        if self.words:
+            parts.append(self.words)
+        return " ".join(parts)
 
     def replace(self, **fields: str) -> SearchText:
         """Return a search with other values; '' removes a field."""
@@ -39,10 +46,11 @@ def parse_search(text: str, names: Iterable[str]) -> SearchText:
     words = []
     hint = ""
     for part in _PART.finditer(text[:TEXT_MAX]):
-        name = (part[1] or "").lower()
+        name = (part["name"] or "").lower()
         if name in known:
-            fields[name] = part[2].strip('"')
+            fields[name] = part["value"].strip('"')
             continue
-        words.append(part[0])
-        hint = hint or (nearest(name, known) or "" if name else "")
+        words.append(part.group())
+        if name and not hint:
+            hint = nearest(name, known) or ""
     return SearchText(fields, " ".join(words), hint)

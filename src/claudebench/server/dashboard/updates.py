@@ -46,9 +46,9 @@ STREAM_S = 600.0
 
 
 class Update(msgspec.Struct, omit_defaults=True):
-    """`now` is the time of the server in milliseconds.
+    """One line of the stream. `now` is the server's time in milliseconds.
 
-    `written` is the number of events that were ever written to each workspace. `attention` lists what needs a person.
+    `written` is the number of events that were ever written to each workspace. `attention` lists what needs the user.
     Each is sent when the stream begins and when it has changed. `error` is `store` if the store does not reply.
     """
 
@@ -66,7 +66,7 @@ class UpdateFeed:
         self._reader = reader
         self._streams: set[UpdateStream] = set()
         self._watcher: asyncio.Task[None] | None = None
-        self._state: dict[str, Any] = {}
+        self._last_sent: dict[str, Any] = {}  # by field of `Update`
 
     async def answer(self, request: HttpRequest, connections: StreamConnections) -> None:
         """Report changes until the client disconnects, for at most ten minutes.
@@ -88,10 +88,10 @@ class UpdateFeed:
     def _add(self, stream: UpdateStream) -> None:
         self._streams.add(stream)
         if not self._watcher or self._watcher.done():
-            self._state = {}
+            self._last_sent = {}
             self._watcher = asyncio.create_task(self._watch(), name="dashboard updates")
-        elif self._state:
-            stream.write(Update(_now_ms(), **self._state))
+        elif self._last_sent:
+            stream.write(Update(_now_ms(), **self._last_sent))
 
     def _remove(self, stream: UpdateStream) -> None:
         self._streams.discard(stream)
@@ -105,15 +105,17 @@ class UpdateFeed:
             group.create_task(self._watch_attention())
 
     async def _watch_logs(self) -> None:
+        """Poll the workspaces' event counts and send them when they change. Otherwise send a heartbeat every second."""
         for check in count():
             try:
                 async with asyncio.timeout(CHECK_WITHIN_S):
                     written = await self._read_written()
             except (ClaudeBenchError, TimeoutError):
-                self._state = {}  # new streams get nothing until the store replies
+                self._last_sent = {}  # new streams get nothing until the store replies
                 self._send(error="store")
             else:
-                if not self._send_changed("written", written) and check % CHECKS_PER_SECOND == 0:
+                has_changed = self._send_changed("written", written)
+                if not has_changed and check % CHECKS_PER_SECOND == 0:
                     self._send()
             await asyncio.sleep(CHECK_EVERY_S)
 
@@ -121,7 +123,7 @@ class UpdateFeed:
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
                 attention = await read_attention(PageRequest(self._app, "", self._reader, "/"))
-                items = [AttentionItem(each.workspace, each.id, each.text[:TEXT_MAX]) for each in attention.items]
+                items = [AttentionItem(item.workspace, item.id, item.text[:TEXT_MAX]) for item in attention.items]
                 self._send_changed("attention", items)
             await asyncio.sleep(ATTENTION_EVERY_S)
 
@@ -133,9 +135,9 @@ class UpdateFeed:
 
     def _send_changed(self, name: str, value: object) -> bool:
         """Send a value unless it was already sent, and return whether it was new."""
-        if self._state.get(name) == value:
+        if self._last_sent.get(name) == value:
             return False
-        self._state[name] = value
+        self._last_sent[name] = value
         self._send(**{name: value})
         return True
 
@@ -146,6 +148,8 @@ class UpdateFeed:
 
 
 class UpdateStream:
+    """One browser's connection to `/updates`."""
+
     kind: ConnectionKind = "sse"
 
     def __init__(self, stream: ResponseStream) -> None:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from claudebench.domains.tasks.store import TaskQueue, TaskStore
     from claudebench.identity import Identity
 
-UNSERVED_MAX_MS = 300_000  # a task without a suitable instance for longer needs a person
+UNSERVED_MAX_MS = 300_000  # a task that lacks a suitable instance for longer is reported as a problem
 AGES_EVERY_S = 10.0  # tasks and events in an idle workspace become older without a change
 QUEUES_SHOWN = 20
 WORKSPACES_SHOWN = 20
@@ -56,7 +56,7 @@ class WorkspaceBacklog(NamedTuple):
 
     @property
     def dead_events(self) -> int:
-        return sum(each.dead_letters for each in self.groups)
+        return sum(group.dead_letters for group in self.groups)
 
     @property
     def is_empty(self) -> bool:
@@ -96,7 +96,7 @@ class BacklogMonitor:
             wanted += self.measured if self.is_complete else self.workspaces.known()
         self._unmeasured = set(wanted)
         yield from dict.fromkeys(wanted)
-        if self._unmeasured:
+        if self._unmeasured:  # a measurement has failed, so the round is not complete
             return
         self.read_at_s = began_s
         if is_full_round:
@@ -109,7 +109,7 @@ class BacklogMonitor:
             self.sessions.count(workspace),
             self.cursors.states(workspace),
         )
-        late_groups = [each for each in groups if each.behind_ms or each.dead_letters or each.has_gap]
+        late_groups = [group for group in groups if group.behind_ms or group.dead_letters or group.has_gap]
         stuck_tasks = tasks.blocked + await self.stalled_queues.check(workspace, tasks.waiting_ms)
         backlog = WorkspaceBacklog(tasks, queues, sessions, late_groups, stuck_tasks)
         self._unmeasured.discard(workspace)
@@ -130,22 +130,25 @@ class BacklogMonitor:
         """Return the 20 largest queues, added up over all workspaces, and the sum of the others as `OTHER_QUEUES`."""
         queues: dict[str, TaskQueue] = {}
         for backlog in self.measured.values():
-            for each in backlog.queues:
-                queues[each.signature] = _add(queues.get(each.signature), each)
+            for queue in backlog.queues:
+                queues[queue.signature] = _merge_queues(queues.get(queue.signature), queue)
         largest = nlargest(QUEUES_SHOWN, queues.values(), key=attrgetter("tasks"))
         others = [queue._replace(signature=OTHER_QUEUES) for queue in queues.values() if queue not in largest]
-        return [*largest, *([reduce(_add, others)] if others else [])]
+        if others:
+            largest.append(reduce(_merge_queues, others))
+        return largest
 
     def largest(self, measure: Callable[[WorkspaceBacklog], int]) -> list[tuple[str, int]]:
         """Return the 20 workspaces with the largest numbers, without those that have 0."""
         numbers = ((name, measure(backlog)) for name, backlog in self.measured.items())
-        return nlargest(WORKSPACES_SHOWN, (each for each in numbers if each[1]), key=itemgetter(1))
+        nonzero = ((name, number) for name, number in numbers if number)
+        return nlargest(WORKSPACES_SHOWN, nonzero, key=itemgetter(1))
 
     def problem(self, who: Identity) -> str:
         """Return the workspace whose tasks have waited longest without a suitable instance, and what to do; or ''."""
         visible = filter(who.may_use, self.measured)
-        waiting = [(each.waiting_ms, name, each) for name in visible for each in self.measured[name].tasks.unserved]
-        waiting_ms, workspace, queue = max(waiting, default=(0, "", None), key=lambda each: each[0])
+        waiting = [(queue.waiting_ms, name, queue) for name in visible for queue in self.measured[name].tasks.unserved]
+        waiting_ms, workspace, queue = max(waiting, default=(0, "", None), key=itemgetter(0))
         if queue is None or waiting_ms < UNSERVED_MAX_MS:
             return ""
         return (
@@ -154,7 +157,7 @@ class BacklogMonitor:
         )
 
 
-def _add(first: TaskQueue | None, second: TaskQueue) -> TaskQueue:
+def _merge_queues(first: TaskQueue | None, second: TaskQueue) -> TaskQueue:
     if first is None:
         return second
     waiting_ms = max(first.waiting_ms, second.waiting_ms)

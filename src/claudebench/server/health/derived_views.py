@@ -58,6 +58,7 @@ class DerivedView(NamedTuple):
 
 
 def _poll_lag_s(service: type[PolledService]) -> Callable[[ViewOwner], float]:
+    """Return a function that measures how outdated a service's last read of the store is."""
     return lambda app: app.services.connection.idle.lag_s(app.services[service].read_at_s)
 
 
@@ -71,22 +72,24 @@ class SlowGroup(NamedTuple):
 
 def _slowest_group(app: ViewOwner, is_wanted: Callable[[str, str], bool]) -> SlowGroup:
     """Return the slowest of the consumer groups for which `is_wanted(workspace, group)` is true."""
-    groups = ((workspace, each) for workspace, backlog in app.backlog.measured.items() for each in backlog.groups)
     wanted = (
-        SlowGroup(each.behind_ms / 1000, name, each.group) for name, each in groups if is_wanted(name, each.group)
+        SlowGroup(state.behind_ms / 1000, workspace, state.group)
+        for workspace, backlog in app.backlog.measured.items()
+        for state in backlog.groups
+        if is_wanted(workspace, state.group)
     )
     return max(wanted, default=SlowGroup(0.0, "", ""))
 
 
 def _slowest_served(app: ViewOwner, *, webhooks: bool) -> SlowGroup:
     """Return the slowest of the groups that this server serves. It serves none while deliveries are paused."""
-    served = {
-        (workspace, each.group)
+    served_groups = {
+        (workspace, subscription.group)
         for workspace, served in app.subscriber_service.workspaces.items()
-        for each in served.subscriptions
-        if each.group.startswith(WEBHOOK) == webhooks
+        for subscription in served.subscriptions
+        if subscription.group.startswith(WEBHOOK) == webhooks
     }
-    return _slowest_group(app, lambda *group: group in served)
+    return _slowest_group(app, lambda workspace, group: (workspace, group) in served_groups)
 
 
 def _consumer_view(name: str, content: str, bound_s: float, *, webhooks: bool) -> DerivedView:
@@ -99,7 +102,7 @@ def _consumer_view(name: str, content: str, bound_s: float, *, webhooks: bool) -
 
 def _circuits_lag_s(app: ViewOwner) -> float:
     copies = (active.strategy.circuits for active in app.services[ResilienceService].workspaces.values())
-    outdated_s = [each.outdated_since_s for each in copies if each.outdated_since_s]
+    outdated_s = [copy.outdated_since_s for copy in copies if copy.outdated_since_s]
     return monotonic() - min(outdated_s) if outdated_s else 0.0
 
 
@@ -135,7 +138,7 @@ VIEWS = (
 
 
 class ViewLag(NamedTuple):
-    """`advice` is what to do if the view is late."""
+    """The measured lag of a view. `advice` is what to do if the view is late."""
 
     view: DerivedView
     lag_s: float
@@ -154,8 +157,8 @@ def measure_views(app: ViewOwner) -> list[ViewLag]:
 
 def find_late_views(app: ViewOwner) -> str:
     """Return which views exceed their bound, and what to do; or ''. The record has a check of its own."""
-    late = [each for each in measure_views(app) if each.is_late and each.view not in RECORD_VIEWS]
+    late = [lag for lag in measure_views(app) if lag.is_late and lag.view not in RECORD_VIEWS]
     if not (late and app.services.connection.is_up):
         return ""
-    texts = (f"{each.view.content} ({each.lag_s:.0f} s, up to {each.view.bound_s:g} s is normal)" for each in late)
+    texts = (f"{lag.view.content} ({lag.lag_s:.0f} s, up to {lag.view.bound_s:g} s is normal)" for lag in late)
     return f"This server is late with {', '.join(texts)}. {late[0].advice}"

@@ -17,13 +17,13 @@ from claudebench.settings import PREFIX, Settings
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-WITHIN_S = 60.0
-PATIENCE_S = 3.0
-MIN_AGE_MS = 5_000
+WITHIN_S = 60.0  # the time limit of `claudebench doctor`
+PATIENCE_S = 3.0  # how long a caller waits for a new report
+MIN_AGE_MS = 5_000  # a younger report is always reused
 
 
 class InstallationCheck(msgspec.Struct, frozen=True):
-    """`why` states why the check matters; `fix` is the command that solves the problem."""
+    """The result of one check. `why` states why it matters; `fix` is the command that solves the problem."""
 
     level: Literal["ok", "warning", "error"]
     name: str
@@ -33,6 +33,8 @@ class InstallationCheck(msgspec.Struct, frozen=True):
 
 
 class InstallationReport(msgspec.Struct, frozen=True):
+    """The results of one run of `claudebench doctor`, and when it ended (Unix milliseconds)."""
+
     checks: list[InstallationCheck]
     checked_ms: int = 0
 
@@ -75,7 +77,7 @@ class InstallationChecks:
 
 
 def _variables(settings: Settings) -> Mapping[str, str]:
-    """Return the settings as variables, because another process does not have the options of this one."""
+    """Return the settings that differ from the defaults as environment variables, for another process."""
     defaults = Settings()
-    given = ((name, getattr(settings, name)) for name in settings.__struct_fields__)
-    return {f"{PREFIX}{name.upper()}": str(value) for name, value in given if value != getattr(defaults, name)}
+    values = ((name, getattr(settings, name)) for name in settings.__struct_fields__)
+    return {f"{PREFIX}{name.upper()}": str(value) for name, value in values if value != getattr(defaults, name)}

@@ -34,7 +34,10 @@ IDLE_EVERY_S = 1.0
 
 @dataclass(slots=True)
 class Maintenance:
-    """`newer_schema_version` is set when a newer server has upgraded the store. This server then stops writing."""
+    """A server's periodic housekeeping: it watches the store and sweeps the workspaces.
+
+    `newer_schema_version` is set when a newer server has upgraded the store. This server then stops writing.
+    """
 
     connection: Connection
     workspaces: Workspaces
@@ -72,6 +75,7 @@ class Maintenance:
             )
 
     async def _sweep(self, workspace: str) -> None:
+        """Run a workspace's sweep script, and act on what it reports. Migrate a workspace that has an old format."""
         try:
             result = await self.instances.sweep(Origin(workspace, given_ms=self.given_ms()), may_postpone=True)
             if result.is_idle:

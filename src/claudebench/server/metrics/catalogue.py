@@ -226,4 +226,4 @@ SPANS_EXPORTED = _counter(
 )
 TRACE_SPANS_DROPPED = _counter("claudebench_trace_spans_dropped_total", "Spans left out of traces that were too long")
 
-CATALOGUE = tuple(each for each in list(vars().values()) if isinstance(each, Metric))
+CATALOGUE = tuple(value for value in list(vars().values()) if isinstance(value, Metric))

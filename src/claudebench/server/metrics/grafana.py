@@ -34,9 +34,10 @@ _METRIC = re.compile(r"\b(claudebench_\w+|ALERTS)\b(\{?)")
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """`queries` has the PromQL of each legend. `unit` is one of Grafana's units.
+    """One panel of the Grafana dashboard.
 
-    From `yellow` and `red` on, values have this colour.
+    `queries` maps each legend to its PromQL query. `unit` is one of Grafana's units. `yellow` and `red` are the
+    thresholds from which a value has that colour.
     """
 
     title: str
@@ -52,6 +53,7 @@ def _stat(title: str, unit: str, query: str, yellow: float | None = None, red: f
 
 
 def _slowest(metric: str, label: str, quantile: float = 0.95) -> str:
+    """Return a query for the five values of `label` with the highest quantile of a histogram."""
     rates = f"sum by (le, {label}) (rate({metric}_bucket[$__rate_interval]))"
     return f"topk(5, histogram_quantile({quantile}, {rates}) > 0)"  # without calls, a quantile is NaN
 
@@ -287,12 +289,12 @@ def _panel(panel: Panel, place: Json) -> Json:
         "options": OPTIONS[panel.kind],
         "targets": [
             {
-                "refId": chr(ord("A") + at),
+                "refId": chr(ord("A") + index),
                 "datasource": DATASOURCE,
                 "expr": _select_fleet(query),
                 "legendFormat": legend,
             }
-            for at, (legend, query) in enumerate(panel.queries.items())
+            for index, (legend, query) in enumerate(panel.queries.items())
         ],
     }
 
@@ -305,4 +307,10 @@ def _describe(panel: Panel) -> str:
 
 def _select_fleet(query: str) -> str:
     """Add the condition `job="$job"` to each metric of a query."""
-    return _METRIC.sub(lambda found: f'{found[1]}{{job="$job"{"," if found[2] else "}"}', query)
+
+    def add_condition(match: re.Match[str]) -> str:
+        metric, opening_brace = match.groups()
+        ending = "," if opening_brace else "}"  # after a brace, the metric's other conditions follow
+        return f'{metric}{{job="$job"{ending}'
+
+    return _METRIC.sub(add_condition, query)

@@ -56,10 +56,11 @@ STARTED_S = psutil.Process().create_time()  # later calls follow changes of the 
 TOPIC = "samples"
 PROCESSES_WITHIN_S = 1.0
 USAGE_WITHIN_S = 1.0
-# The value of a server is the sum of its processes, or for other gauges than these the maximum.
+# COMBINE merges the values of a server's processes. Counters, histograms and ADDED_GAUGES are summed. Other gauges take
+# the maximum, except that health flags and the start time take the minimum.
 ADDED_GAUGES = {catalogue.WAITING_CLAIMS, catalogue.SPOOL_WAITING, catalogue.STORE_CALLS_WAITING, catalogue.MEMORY}
 ADDED_GAUGES |= {catalogue.WORKSPACES_LED}
-COMBINE = {each: sum if each.kind != "gauge" or each in ADDED_GAUGES else max for each in CATALOGUE}
+COMBINE = {metric: sum if metric.kind != "gauge" or metric in ADDED_GAUGES else max for metric in CATALOGUE}
 COMBINE |= dict.fromkeys((catalogue.STORE_UP, catalogue.RECORD_UP, catalogue.SERVICE_UP, catalogue.STARTED), min)
 
 
@@ -78,16 +79,21 @@ class MetricSamples:
         if not histogram.count:
             return
         values = self.values[metric.name]
-        own_labels = _labels(metric, labels)
-        bucket = f"{metric.name}_bucket{own_labels[:-1]}," if own_labels else f"{metric.name}_bucket{{"
+        label_text = _labels(metric, labels)
+        # A bucket's series has one more label, `le`, so the braces stay open.
+        open_labels = f"{label_text[:-1]}," if label_text else "{"
+        bucket = f"{metric.name}_bucket{open_labels}"
         counts = zip(_BUCKET_LABELS, histogram.counts_below(BUCKETS_US), strict=True)
         values |= {f"{bucket}{edge}": count for edge, count in counts}
-        values[f'{bucket}le="+Inf"}}'] = values[f"{metric.name}_count{own_labels}"] = histogram.count
-        values[f"{metric.name}_sum{own_labels}"] = histogram.total_us / 1e6
+        values[f'{bucket}le="+Inf"}}'] = histogram.count
+        values[f"{metric.name}_count{label_text}"] = histogram.count
+        values[f"{metric.name}_sum{label_text}"] = histogram.total_us / 1e6
 
     def merge(self, other: Mapping[str, Mapping[str, float]], *, with_gauges: bool = True) -> None:
         """Add the `values` of another process."""
-        for metric in (each for each in CATALOGUE if with_gauges or each.kind != "gauge"):
+        for metric in CATALOGUE:
+            if metric.kind == "gauge" and not with_gauges:
+                continue
             values = self.values[metric.name]
             for series, value in other[metric.name].items():
                 values[series] = COMBINE[metric]((values[series], value)) if series in values else value
@@ -102,7 +108,10 @@ class MetricSamples:
 
 
 class ProcessSamples:
-    """The last values of the children. The counters of one that is late or has ended stay, so that no sum falls."""
+    """The latest metric values of the child processes.
+
+    The counters of a child that replies late or has ended are kept, so that no sum ever decreases.
+    """
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -113,17 +122,21 @@ class ProcessSamples:
         self._servers.handle(TOPIC, self._answer)
 
     async def add_to(self, samples: MetricSamples) -> None:
+        """Request the children's current values, and merge them into `samples`."""
         async with self._reading:  # an earlier reply must not replace a later one
             with suppress(ClaudeBenchError, TimeoutError):
                 request = self._servers.request(TOPIC, b"", PROCESSES_WITHIN_S, self._servers.name)
                 self._last |= (await asyncio.wait_for(request, 2 * PROCESSES_WITHIN_S)).received
             for name in self._last.keys() - self._servers.children:
                 self._ended.merge(msgspec.msgpack.decode(self._last.pop(name)), with_gauges=False)
-        for each in (self._ended.values, *map(msgspec.msgpack.decode, self._last.values())):
-            samples.merge(each)
+        samples.merge(self._ended.values)
+        for packed_values in self._last.values():
+            samples.merge(msgspec.msgpack.decode(packed_values))
 
     async def _answer(self, _: bytes) -> bytes:
-        return msgspec.msgpack.encode((_measure(self._app, {}) if self._app.child else MetricSamples()).values)
+        """Reply to the request of `add_to`. The main process sends no values, because it has counted its own."""
+        samples = _measure(self._app, {}) if self._app.child else MetricSamples()
+        return msgspec.msgpack.encode(samples.values)
 
 
 def _labels(metric: Metric, values: Sequence[str]) -> str:
@@ -172,38 +185,43 @@ def _add_tasks(samples: MetricSamples, app: App) -> None:
         samples.add(catalogue.TASKS, totals[status], status)
     for state in ("live", "offline"):
         samples.add(catalogue.INSTANCES, totals[f"{state}_instances"], state)
-    for workspace, tasks in app.backlog.largest(lambda each: each.stuck_tasks):
+    for workspace, tasks in app.backlog.largest(lambda backlog: backlog.stuck_tasks):
         samples.add(catalogue.TASKS_STUCK, tasks, workspace)
-    for workspace, tasks in app.backlog.largest(lambda each: each.tasks.dead_letters):
+    for workspace, tasks in app.backlog.largest(lambda backlog: backlog.tasks.dead_letters):
         samples.add(catalogue.TASK_DEAD_LETTERS, tasks, workspace)
     for queue in app.backlog.largest_queues():
         roles = queue.signature or "(none)"  # Prometheus omits empty labels
         samples.add(catalogue.QUEUE_TASKS, queue.tasks, roles)
         samples.add(catalogue.QUEUE_WAITING, queue.waiting_ms / 1e3, roles)
-    longest = app.backlog.largest(lambda each: each.tasks.waiting_ms)
+    longest = app.backlog.largest(lambda backlog: backlog.tasks.waiting_ms)
     for workspace, waiting_ms in longest:
         samples.add(catalogue.WORKSPACE_WAITING, waiting_ms / 1e3, workspace)
-    samples.add(catalogue.TASK_WAITING, longest[0][1] / 1e3 if longest else 0)
+    samples.add(catalogue.TASK_WAITING, max((waiting_ms / 1e3 for _, waiting_ms in longest), default=0))
 
 
 def _add_agents(samples: MetricSamples, app: App) -> None:
-    counts = [each.sessions for each in app.backlog.measured.values()]
+    counts = [backlog.sessions for backlog in app.backlog.measured.values()]
     for state in ("working", "idle", "silent", "waiting"):
-        samples.add(catalogue.AGENTS, sum(getattr(each, state) for each in counts), state)
-    samples.add(catalogue.APPROVALS_WAITING, sum(each.questions for each in counts))
-    samples.add(catalogue.APPROVAL_WAITING_TIME, max((each.question_age_ms for each in counts), default=0) / 1e3)
-    samples.add(catalogue.FILE_LEASES, sum(each.leased_files for each in counts))
+        samples.add(catalogue.AGENTS, sum(getattr(count, state) for count in counts), state)
+    samples.add(catalogue.APPROVALS_WAITING, sum(count.questions for count in counts))
+    samples.add(catalogue.APPROVAL_WAITING_TIME, max((count.question_age_ms for count in counts), default=0) / 1e3)
+    samples.add(catalogue.FILE_LEASES, sum(count.leased_files for count in counts))
     samples.add(catalogue.HALTS, len(app.services[Halts].all))
 
 
 async def _add_usage(samples: MetricSamples, store: UsageStore) -> None:
+    """Add today's tokens and cost for each agent program."""
+    if not store.connection.is_up:
+        return
+    rows, _ = await store.read([store.today()])
     tokens = Counter[str]()
     microdollars = Counter[str]()
-    for key, counts in (await store.read([store.today()]))[0] if store.connection.is_up else ():
+    for key, counts in rows:
         agent = key.agent if key.agent in KNOWN_AGENTS else "(other)"  # a caller can send any name
-        tokens[agent] += sum(counts[1:5])
-        microdollars[agent] += counts[5]
-    for agent in +tokens:  # what is unknown has no series
+        _requests, *token_counts, cost = counts[:6]
+        tokens[agent] += sum(token_counts)
+        microdollars[agent] += cost
+    for agent in +tokens:  # `+` drops the zeros: unknown usage has no series
         samples.add(catalogue.TOKENS, tokens[agent], agent)
     for agent in +microdollars:
         samples.add(catalogue.DOLLARS, microdollars[agent] / 1e6, agent)
@@ -211,11 +229,11 @@ async def _add_usage(samples: MetricSamples, store: UsageStore) -> None:
 
 def _add_groups(samples: MetricSamples, app: App) -> None:
     groups = [group for backlog in app.backlog.measured.values() for group in backlog.groups]
-    for workspace, events in app.backlog.largest(lambda each: each.dead_events):
+    for workspace, events in app.backlog.largest(lambda backlog: backlog.dead_events):
         samples.add(catalogue.EVENT_DEAD_LETTERS, events, workspace)
-    samples.add(catalogue.EVENT_GAPS, sum(each.has_gap for each in groups))
+    samples.add(catalogue.EVENT_GAPS, sum(state.has_gap for state in groups))
     for subscription in app.subscriber_service.subscriptions:
-        behind_ms = max((each.behind_ms for each in groups if each.group == subscription.group), default=0)
+        behind_ms = max((state.behind_ms for state in groups if state.group == subscription.group), default=0)
         samples.add(catalogue.SUBSCRIBER_BEHIND, behind_ms / 1e3, subscription.group)
     samples.add(catalogue.DELIVERY_PAUSED, int(bool(app.paused_reason)))
 
@@ -231,14 +249,14 @@ def _add_store(samples: MetricSamples, app: App) -> None:
 
 def _add_commands(samples: MetricSamples, app: App) -> None:
     for bound in app.services[MetricsCollector].bound_commands():
-        each = bound.instrument
-        if not each.latency.count:
+        instrument = bound.instrument
+        if not instrument.latency.count:
             continue
-        samples.add_histogram(catalogue.COMMAND_DURATION, each.latency, each.name, each.pattern)
-        for code, count in (SERVER_ERRORS | each.errors).items():
-            samples.add(catalogue.COMMAND_ERRORS, count, each.name, each.pattern, str(code))
+        samples.add_histogram(catalogue.COMMAND_DURATION, instrument.latency, instrument.name, instrument.pattern)
+        for code, count in (SERVER_ERRORS | instrument.errors).items():
+            samples.add(catalogue.COMMAND_ERRORS, count, instrument.name, instrument.pattern, str(code))
         for reason, count in (NO_REFUSALS | bound.enforcer.refusals.reasons).items():
-            samples.add(catalogue.COMMANDS_REFUSED, count, each.name, each.pattern, reason)
+            samples.add(catalogue.COMMANDS_REFUSED, count, instrument.name, instrument.pattern, reason)
     if app.security_events:
         for cause, count in app.security_events.denied.items():
             samples.add(catalogue.ACCESS_DENIED, count, cause)
@@ -266,11 +284,11 @@ def _add_circuits(samples: MetricSamples, service: ResilienceService) -> None:
 
 
 def _add_subscribers(samples: MetricSamples, service: SubscriberService) -> None:
-    for each in service.subscriptions:
-        samples.add(catalogue.SUBSCRIBER_HANDLED, each.stats.handled, each.group)
-        samples.add(catalogue.SUBSCRIBER_FAILED, each.stats.failed, each.group)
-        samples.add(catalogue.SUBSCRIBER_TIMED_OUT, each.stats.timed_out, each.group)
-        samples.add(catalogue.SUBSCRIBER_DEAD_LETTERS, each.stats.dead_letters, each.group)
+    for subscription in service.subscriptions:
+        samples.add(catalogue.SUBSCRIBER_HANDLED, subscription.stats.handled, subscription.group)
+        samples.add(catalogue.SUBSCRIBER_FAILED, subscription.stats.failed, subscription.group)
+        samples.add(catalogue.SUBSCRIBER_TIMED_OUT, subscription.stats.timed_out, subscription.group)
+        samples.add(catalogue.SUBSCRIBER_DEAD_LETTERS, subscription.stats.dead_letters, subscription.group)
     strategies = Counter(served.reconciler.strategy for served in service.workspaces.values())
     for strategy, count in strategies.items():
         if strategy:
@@ -291,8 +309,8 @@ def _add_webhooks(samples: MetricSamples, app: App) -> None:
 
 
 def _add_connections(samples: MetricSamples, app: App, connections: ConnectionsByKind) -> None:
-    for kind, each in connections.items():
-        samples.add(catalogue.CONNECTIONS_USED, round(each.used_share, 3), kind)
+    for kind, open_connections in connections.items():
+        samples.add(catalogue.CONNECTIONS_USED, round(open_connections.used_share, 3), kind)
     stats = app.services[MetricsCollector].sockets()
     samples.add(catalogue.CONNECTIONS_OPEN, stats.web_sockets, "websocket")
     samples.add(catalogue.CONNECTIONS_OPEN, stats.streams, "sse")
@@ -344,4 +362,5 @@ def _add_process(samples: MetricSamples, app: App) -> None:
     samples.add(catalogue.MEMORY, process.memory_info().rss)
     samples.add(catalogue.STARTED, STARTED_S)
     samples.add(catalogue.OPEN_FILES, process.num_fds())
-    samples.add(catalogue.OPEN_FILES_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    samples.add(catalogue.OPEN_FILES_MAX, soft_limit)

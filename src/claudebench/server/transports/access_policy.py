@@ -61,7 +61,10 @@ class ServerTokens(NamedTuple):
 
 
 class CallerAccess(msgspec.Struct, frozen=True):
-    """What a caller can use. `is_local` is whether its process ids and directories are valid on this machine."""
+    """The services, workspace and identity with which a caller's commands run.
+
+    `is_local` is whether the caller's process ids and directories are valid on this machine.
+    """
 
     dispatcher: Dispatcher
     session_directory: SessionDirectory
@@ -74,7 +77,9 @@ class CallerAccess(msgspec.Struct, frozen=True):
 
     async def find_session(self, clues: SessionClues, *, is_late: bool = False) -> Session:
         """Return the session of the caller; see `SessionDirectory.find`."""
-        if self.identity.address or self.identity.machine or "/" in clues.session_id or "/" in clues.tool_use_id:
+        is_remote_or_shared = self.identity.address or self.identity.machine
+        could_name_member = "/" in clues.session_id or "/" in clues.tool_use_id
+        if is_remote_or_shared or could_name_member:
             clues = self._restrict(clues)
         return await self.session_directory.find(clues, self.workspace, self.identity, is_late=is_late)
 
@@ -84,15 +89,18 @@ class CallerAccess(msgspec.Struct, frozen=True):
         return await self.session_directory.find_caller(self._restrict(clues), self.workspace, self.identity)
 
     def _restrict(self, clues: SessionClues) -> SessionClues:
-        """Return clues that lead only to the sessions and workspaces of the caller."""
+        """Return clues that lead only to the caller's sessions and workspaces.
+
+        A member's ids get the prefix `MEMBER/`. Slashes in an id are escaped, so that nobody can forge that prefix.
+        """
         prefix = f"{self.identity.member}/" if self.identity.member else ""
         call = clues.tool_use_id
         if not call and clues.pids and self.identity.address:  # in Gemini and OpenCode 1, a call has only its process
             call = f"{self.identity.machine} {self.identity.address} {clues.pids[0]}"
         return msgspec.structs.replace(
             clues,
-            session_id=clues.session_id and prefix + clues.session_id.replace("/", "%2F"),
-            tool_use_id=call and prefix + call.replace("/", "%2F"),
+            session_id=prefix + clues.session_id.replace("/", "%2F") if clues.session_id else "",
+            tool_use_id=prefix + call.replace("/", "%2F") if call else "",
             workspace=clues.workspace if self.identity.may_use(clues.workspace) else "",
             machine=self.identity.machine,
         )
@@ -103,10 +111,12 @@ GrantAccess = Callable[[], CallerAccess]
 
 
 class AccessPolicy:
-    """Checks headers and tokens."""
+    """The rules that decide which Host and Origin headers are accepted, and which identity a token grants.
+
+    `tokens` is called for each check. It returns None until the starting server has loaded them.
+    """
 
     def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None], task_tokens: TaskTokens) -> None:
-        """`tokens` is read on each call; it returns None until they are loaded during the start."""
         self.members: Members | None = None  # until the server has started
         self._workspace = settings.workspace
         self._accepts_addresses = not settings.is_loopback
@@ -127,8 +137,10 @@ class AccessPolicy:
         """
         pairs = list(headers)
         by_name = dict(pairs)
-        if len(by_name) != len(pairs) and (repeated := _find_repeated(pairs, SINGLE_HEADERS)):
-            raise Refused(400, f"the header {repeated} is repeated; send it once")
+        if len(by_name) != len(pairs):
+            repeated = _find_repeated(pairs, SINGLE_HEADERS)
+            if repeated:
+                raise Refused(400, f"the header {repeated} is repeated; send it once")
         host = by_name.get(b"host", b"").decode("latin-1").lower()
         name = host_name(host)
         # Any IP address is accepted, unless on loopback: DNS rebinding needs a name.
@@ -156,44 +168,62 @@ class AccessPolicy:
         """
         reason = _why_untrusted(headers, peer_user, self._user)
         machine = self.members.own_machine if self.members else ""
-        own = Identity(machine=machine and "unnamed", address=address) if reason else Identity(machine=machine)
+        if reason:
+            owner_agent = Identity(machine="unnamed" if machine else "", address=address)
+        else:
+            owner_agent = Identity(machine=machine)
         if header := headers.get(b"authorization", b"").decode("latin-1"):
-            return self._check_token(header, path, own, address)
-        if reason := "this server needs a token" if self._token else reason:
-            file = "hook-token" if _accepts_hook_token(path) else "token"
-            source = f"the value of {PREFIX}TOKEN" if self._token else f"in the file {file} of its data directory"
-            source = "from claudebench member add" if self.members and self.members.by_name else source
+            return self._check_token(header, path, owner_agent, address)
+        if self._token:
+            reason = "this server needs a token"
+        if reason:
+            source = self._describe_token_source(path)
             raise Unauthorized(
                 f"{reason}; send it as 'Authorization: Bearer TOKEN'. The token is {source}", reason="token"
             )
-        return own
+        return owner_agent
+
+    def _describe_token_source(self, path: str) -> str:
+        """Return where a caller gets the token for a path, for an error message."""
+        if self.members and self.members.by_name:
+            return "from claudebench member add"
+        if self._token:
+            return f"the value of {PREFIX}TOKEN"
+        file = "hook-token" if _accepts_hook_token(path) else "token"
+        return f"in the file {file} of its data directory"
 
     def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
         return not _why_untrusted(headers, peer_user, self._user)
 
-    def _check_token(self, header: str, path: str, own: Identity, address: str) -> Identity:
-        """`own` is the identity that the caller has as an agent of the owner."""
+    def _check_token(self, header: str, path: str, owner_agent: Identity, address: str) -> Identity:
+        """Return the identity that an Authorization header grants, or raise Unauthorized.
+
+        `owner_agent` is the identity that the caller has as an agent of the server's owner.
+        """
         scheme, _, token = header.partition(" ")
         tokens = self._tokens()
         if scheme.lower() == "bearer" and tokens:
-            if of_member := parse_token(token):
-                if identity := self.members and self.members.identify(of_member, address):
+            if member_token := parse_token(token):
+                identity = self.members.identify(member_token, address) if self.members else None
+                if identity:
                     return identity
                 raise Unauthorized(
-                    f"the token of {of_member.member} is not valid, or was revoked; the person can get a new one from "
+                    f"the token of {member_token.member} is not valid, or was revoked; the user can get a new one from "
                     "the operator and run `claudebench join`, or leave this server with `claudebench uninstall`"
                 )
-            if token.startswith(TASK_PREFIX) and (identity := self._task_tokens.read(token)):
+            identity = self._task_tokens.read(token) if token.startswith(TASK_PREFIX) else None
+            if identity:
                 return msgspec.structs.replace(identity, address=address)
             if _is_equal(token, tokens.operator):
-                return msgspec.structs.replace(own, role="operator")
+                return msgspec.structs.replace(owner_agent, role="operator")
             if self._token and _is_equal(token, self._token):
-                return own
+                return owner_agent
             if _is_equal(token, tokens.hook):
                 if _accepts_hook_token(path):
                     # Settings of agents contain it, so a copy on another machine must not open every workspace.
-                    return msgspec.structs.replace(own, workspaces=(self._workspace,) if own.address else ())
+                    workspaces = (self._workspace,) if owner_agent.address else ()
+                    return msgspec.structs.replace(owner_agent, workspaces=workspaces)
                 raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token")
         raise Unauthorized("the token is not valid for this server")
 
@@ -236,12 +266,14 @@ def _wrong_origin_message(origin: str, host: str) -> str:
 
 
 def _find_repeated(headers: list[Header], names: tuple[bytes, ...]) -> str:
-    repeated = (name for name in names if sum(name == each for each, _ in headers) > 1)
+    """Return the first of `names` that occurs more than once in the headers, or ''."""
+    received_names = [name for name, _ in headers]
+    repeated = (name for name in names if received_names.count(name) > 1)
     return next(repeated, b"").decode().title()
 
 
-def _is_equal(given: str, expected: str) -> bool:
-    return secrets.compare_digest(given.encode(), expected.encode())
+def _is_equal(token: str, expected: str) -> bool:
+    return secrets.compare_digest(token.encode(), expected.encode())
 
 
 @lru_cache(maxsize=16)

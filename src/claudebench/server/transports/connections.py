@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 
     ConnectionKind = Literal["websocket", "sse"]
 
-HOOK_RESERVE = 64
+HOOK_RESERVE = 64  # connections above the limit, for hooks only
 DRAIN_WITHIN_S = 2.0
 RETRY_AFTER_MS = 1_000
 _warn = ThrottledLog.to_log("warning")
 
 
 class HttpConnection(Protocol):
-    """`is_own_user` means that the user of the server opened it."""
+    """A connection that counts towards the limit. `is_own_user` means that the server's user opened it."""
 
     is_own_user: bool
 
@@ -48,18 +48,21 @@ class HttpConnections:
         self._idle: dict[HttpConnection, None] = {}  # the longest idle first
         self._busy: set[HttpConnection] = set()
         self._waiting: Counter[asyncio.Future[None]] = Counter()  # the waiting calls of each connection
-        self._slot = 0
+        self._slot = 0  # this process's index in the two counters below
         self._requests: MutableSequence[int] = [0]  # by process: the busy connections that do not wait
-        self._waits: MutableSequence[int] = [0]
+        self._waits: MutableSequence[int] = [0]  # by process: the connections that wait
 
     def share(self, file: int, slot: int, processes: int) -> None:
         """Count busy and waiting connections together with the other processes of the server, in a common file."""
         counts = cast("MutableSequence[int]", memoryview(mmap.mmap(file, 0)).cast("q"))
-        self._slot, self._requests, self._waits = slot, counts[:processes], counts[processes:]
+        self._slot = slot
+        self._requests = counts[:processes]
+        self._waits = counts[processes:]
 
     def forget(self, slot: int) -> None:
         """Stop counting the connections of a process that has ended."""
-        self._requests[slot] = self._waits[slot] = 0
+        self._requests[slot] = 0
+        self._waits[slot] = 0
 
     @property
     def used_share(self) -> float:
@@ -73,10 +76,10 @@ class HttpConnections:
             if not self._idle:
                 connection.abort()
                 return
-            others = (each for each in self._idle if not each.is_own_user)
-            closed = next(others, None) or next(iter(self._idle))
-            del self._idle[closed]
-            closed.abort()
+            from_other_users = (idle for idle in self._idle if not idle.is_own_user)
+            evicted = next(from_other_users, None) or next(iter(self._idle))
+            del self._idle[evicted]
+            evicted.abort()
         self._idle[connection] = None
 
     def set_busy(self, connection: HttpConnection, *, busy: bool) -> None:
@@ -126,10 +129,13 @@ class HttpConnections:
             self._count_waits()
 
     def _count_waits(self) -> None:
-        self._requests[self._slot], self._waits[self._slot] = len(self._busy) - len(self._waiting), len(self._waiting)
+        self._requests[self._slot] = len(self._busy) - len(self._waiting)
+        self._waits[self._slot] = len(self._waiting)
 
 
 class StreamConnection(Protocol):
+    """A WebSocket or event stream, which the server must close when it stops."""
+
     kind: ConnectionKind
 
     def close_for_shutdown(self) -> None:
@@ -140,6 +146,8 @@ class StreamConnection(Protocol):
 
 
 class StreamConnections:
+    """The open WebSockets and event streams: at most `limit`."""
+
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._connections: set[StreamConnection] = set()
@@ -174,14 +182,14 @@ class StreamConnections:
         self._connections.discard(connection)
 
     def count_by_kind(self) -> Counter[str]:
-        return Counter(each.kind for each in self._connections)
+        return Counter(connection.kind for connection in self._connections)
 
     async def drain(self) -> None:
         """Close all connections. Running commands get 2 s to finish."""
         self._draining = True
         connections = list(self._connections)
         if connections:
-            await asyncio.wait([asyncio.create_task(_close_when_idle(each)) for each in connections])
+            await asyncio.wait([asyncio.create_task(_close_when_idle(connection)) for connection in connections])
 
 
 async def _close_when_idle(connection: StreamConnection) -> None:

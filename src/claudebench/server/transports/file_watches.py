@@ -19,18 +19,18 @@ if TYPE_CHECKING:
 
 EVENTS = frozenset({"SessionStart", "FileChanged", "SessionEnd"})
 EDITING_TOOLS = {"Edit": "file_path", "Write": "file_path", "NotebookEdit": "notebook_path"}
-FILES_MAX = 1_000
-LISTED_MAX = 10_000
-KEPT_S = 7 * 86_400  # the lists of killed sessions
+FILES_MAX = 1_000  # in one session's list
+LISTED_MAX = 10_000  # entries in the cache of listed files
+KEPT_S = 7 * 86_400  # after this time, the list of a killed session is deleted
 
 
 class FileWatches:
-    """The lists of all sessions on this machine, in `folder`."""
+    """The lists of edited files, one for each session on this machine. They are stored in `folder`."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._writing = Lock()
-        self._listed: set[tuple[str, str]] = set()  # sessions and files that need no access to the disk
+        self._listed: set[tuple[str, str]] = set()  # a cache of the (session, path) pairs that are already on disk
 
     def concerns(self, event: Json) -> bool:
         """Whether an event can read or change a list. Most tool calls do not, and need no access to the disk."""
@@ -47,6 +47,7 @@ class FileWatches:
             return reply
 
     def _add_watched_files(self, event: Json, reply: Json) -> Json:
+        """Create, extend or delete the session's list as the event requires, and return the reply."""
         name = event["hook_event_name"]
         file = self._list_of(event)
         if name in {"SessionStart", "SessionEnd"} or len(self._listed) >= LISTED_MAX:  # lists are emptied
@@ -66,6 +67,7 @@ class FileWatches:
         return reply
 
     def _list_of(self, event: Json) -> Path:
+        """Return the file that lists the paths which the event's session has edited."""
         return self._folder / hashlib.sha256(str(event.get("session_id")).encode()).hexdigest()[:32]
 
     def _add(self, file: Path, path: str) -> None:
@@ -94,5 +96,6 @@ def _read(file: Path) -> list[str]:
 
 
 def _watch(name: str, paths: list[str], reply: Json) -> Json:
+    """Return the reply to the hook event `name`, with the paths that Claude Code should watch."""
     output = reply.get("hookSpecificOutput", {"hookEventName": name})
     return {**reply, "hookSpecificOutput": {**output, "watchPaths": paths}}

@@ -99,9 +99,9 @@ def read_metadata(
     if HEADERS.keys().isdisjoint(headers):
         return in_body
     try:
-        found = {name: headers[header].decode() for header, name in HEADERS.items() if header in headers}
+        in_headers = {name: headers[header].decode() for header, name in HEADERS.items() if header in headers}
     except UnicodeDecodeError:
         raise InvalidRequest("a header is not valid UTF-8") from None
-    if "traceparent" in found and not TRACEPARENT.match(found["traceparent"]):
-        del found["traceparent"]
-    return envelope.read_metadata(found | msgspec.to_builtins(in_body), HEADER_LABELS)
+    if "traceparent" in in_headers and not TRACEPARENT.match(in_headers["traceparent"]):
+        del in_headers["traceparent"]
+    return envelope.read_metadata(in_headers | msgspec.to_builtins(in_body), HEADER_LABELS)

@@ -37,7 +37,9 @@ BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool
 """Commands that only a running session sends. All others can arrive after its end."""
 WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})
 USAGE_EVENT = "Usage"  # only carries requests to models
-CONFIRM_FIELD, CONFIRM_S = "claudebench_confirm", 0.25  # the sender repeats its counts until the reply confirms them
+# The sender repeats its token counts until a reply confirms them in this field. A reply waits CONFIRM_S for that.
+CONFIRM_FIELD = "claudebench_confirm"
+CONFIRM_S = 0.25
 _decode = msgspec.json.Decoder().decode
 
 
@@ -109,6 +111,7 @@ def _parse_event(body: bytes) -> Json:
 async def _decide(
     adapter: Adapter, event: Json, sender: HookSender, headers: Mapping[bytes, bytes], access: CallerAccess
 ) -> Json:
+    """Translate a hook event into a command, run it for the agent's session, and return the agent's native reply."""
     if adapter.awaits_decision(event) and not isinstance(event.get("hook_event_name"), str):
         raise InvalidParams("the event has no hook_event_name")
     call = adapter.read(event, sender)
@@ -121,7 +124,7 @@ async def _decide(
         call.params["isHeadless"] = is_headless(clues.pids)
     params = encode_json({name: value for name, value in call.params.items() if value is not None})
     if call.command == "hook.pre_tool" and is_own_tool(call.params.get("tool")):
-        # The tool call comes after the reply.
+        # The agent is about to call one of our tools, and that call must find this session.
         session = await access.find_caller(clues)
     else:
         session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
@@ -142,8 +145,8 @@ async def _decide(
     return adapter.answer(event, outcome)
 
 
-def _merge(clues: SessionClues, of_client: SessionClues) -> SessionClues:
+def _merge(clues: SessionClues, header_clues: SessionClues) -> SessionClues:
     """Add what only the headers contain to the clues of an event."""
-    if not of_client.pids and not of_client.workspace:
+    if not header_clues.pids and not header_clues.workspace:
         return clues
-    return msgspec.structs.replace(clues, pids=of_client.pids, workspace=of_client.workspace)
+    return msgspec.structs.replace(clues, pids=header_clues.pids, workspace=header_clues.workspace)

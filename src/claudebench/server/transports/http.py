@@ -84,6 +84,7 @@ class HttpRequest(msgspec.Struct):
             self.arrival.set_result(None)
 
     def fail(self, reason: str) -> None:
+        """Record why the rest of the body will never arrive, and wake its reader. The first reason is kept."""
         if not self.is_complete:
             self.failure = self.failure or reason
             self.wake()
@@ -100,7 +101,9 @@ class HttpResponse(msgspec.Struct, frozen=True):
 def result_headers(position: str, age_ms: int) -> tuple[Header, ...]:
     """Return the headers for the result of a command. `age_ms` is the age of a degraded result, else 0."""
     headers: tuple[Header, ...] = (JSON_HEADER, (POSITION_HEADER, position.encode())) if position else (JSON_HEADER,)
-    return (*headers, (b"age", b"%d" % (age_ms // 1000)), (DEGRADED_HEADER, b"true")) if age_ms else headers
+    if age_ms:
+        return (*headers, (b"age", b"%d" % (age_ms // 1000)), (DEGRADED_HEADER, b"true"))
+    return headers
 
 
 def add_trace(response: HttpResponse, trace_id: str) -> HttpResponse:
@@ -116,7 +119,7 @@ class Refused(ClaudeBenchError):
     code = InvalidRequest.code
 
     def __init__(self, status: int, message: str, *, allow: str = "", kind: str = "") -> None:
-        """`allow` lists the accepted methods (405). `kind` names the header that was rejected (403)."""
+        """Create the error. `allow` lists the accepted methods (405). `kind` names the rejected header (403)."""
         super().__init__(message)
         self.http_status = status
         self.allow = allow
@@ -135,7 +138,7 @@ class BodyReader:
 
     def __init__(self, within_s: float) -> None:
         self._within_s = within_s
-        self._bytes = 0
+        self._buffered_bytes = 0
         self._turns = asyncio.Lock()
 
     async def read(self, request: HttpRequest) -> bytes:
@@ -165,10 +168,10 @@ class BodyReader:
         try:
             while True:
                 body += request.unread
-                self._bytes += len(request.unread)
+                self._buffered_bytes += len(request.unread)
                 request.unread.clear()
                 _check_size(len(body))
-                if self._bytes > BODIES_BYTES_MAX:
+                if self._buffered_bytes > BODIES_BYTES_MAX:
                     raise Refused(503, "the server is reading too many request bodies; try again")
                 if request.is_complete:
                     return bytes(body)
@@ -177,7 +180,7 @@ class BodyReader:
                 await request.protocol.wait_for_body(request, send_continue=send_continue)
                 send_continue = False
         finally:
-            self._bytes -= len(body)
+            self._buffered_bytes -= len(body)
 
 
 def _check_size(size: int) -> None:
@@ -236,7 +239,8 @@ def _problem_headers(error: ClaudeBenchError, status: int) -> Iterator[Header]:
             yield b"allow", error.allow.encode()
     if status == Unauthorized.status:
         yield b"www-authenticate", b"Bearer"
-    if isinstance(after_ms := error.data.get("retryAfterMs"), int | float):
+    after_ms = error.data.get("retryAfterMs")
+    if isinstance(after_ms, int | float):
         after_s = math.ceil(after_ms / 1000)
         yield b"retry-after", str(after_s).encode()
         if "intervalMs" in error.data:

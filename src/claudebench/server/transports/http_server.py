@@ -39,6 +39,7 @@ PIPELINED_MAX = 16  # each uses 50 times the memory of its text
 UNREAD_BYTES_MAX = 65_536
 UNREAD_BODY_S = 5.0  # `BodyReader` sends an error this much earlier
 KEEP_ALIVE_S = 75.0  # includes the time to read a response
+# After its last response, a connection discards input for this time and up to this size, until the client closes it.
 LINGER_S = 2.0
 LINGER_BYTES_MAX = 16 * 2**20
 DRAIN_S = 8.0
@@ -46,7 +47,10 @@ _warn = ThrottledLog.to_log("warning")
 
 
 class HttpServer:
-    """`answer` must not raise, even if it is cancelled. It returns None after it has served a stream."""
+    """An HTTP/1.1 server that passes each request to `answer`.
+
+    `answer` must not raise, even if it is cancelled. It returns None after it has served a stream.
+    """
 
     def __init__(
         self,
@@ -70,7 +74,9 @@ class HttpServer:
     async def serve(self, listener: socket.socket | None) -> None:
         """Accept connections until `stopping` is set. Then close the listener, and give requests 8 s to finish."""
         loop = asyncio.get_running_loop()
-        accepting = listener and await loop.create_server(self.create_protocol, sock=listener, backlog=BACKLOG)
+        accepting = None
+        if listener:
+            accepting = await loop.create_server(self.create_protocol, sock=listener, backlog=BACKLOG)
         try:
             await self.stopping.wait()
         finally:
@@ -102,9 +108,11 @@ class HttpProtocol(asyncio.Protocol):
         self._in_head = True
         self._is_upgrade = False
         self._pending_bytes = 0  # received since the last head or part of a body
-        self._is_full = self._is_paused = False
+        self._is_full = False  # the write buffer is full, because the client does not read
+        self._is_paused = False  # the socket is not read
         self._phase: Phase = "busy"
-        self._deadline_s = self._timer_s = 0.0
+        self._deadline_s = 0.0  # when the current phase times out
+        self._timer_s = 0.0  # when the timer fires, which can be before the deadline
         self._timer: asyncio.TimerHandle | None = None
 
     # -- The transport calls these
@@ -139,7 +147,8 @@ class HttpProtocol(asyncio.Protocol):
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserUpgrade as upgrade:
-                self._parse_upgrade(self._parser, data[upgrade.args[0] :])
+                head_end = upgrade.args[0]
+                self._parse_upgrade(self._parser, data[head_end:])
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             cause = error.__context__
             self._refuse(cause.message if isinstance(cause, Refused) else f"the request is not valid HTTP: {error}")
@@ -237,11 +246,11 @@ class HttpProtocol(asyncio.Protocol):
     def _parse_upgrade(self, parser: httptools.HttpRequestParser, rest: bytes) -> None:
         """Parse a request that offers another protocol again, as the last one of its connection.
 
-        The parser skips the body of such a request, and would take it for the next request. Clients such as that of
-        Java offer HTTP/2 with each POST.
+        The parser skips the body of such a request, and would take it for the next request. Some clients, such as
+        Java's, offer HTTP/2 with each POST.
         """
         lines = [b"%b %b HTTP/%b" % (parser.get_method(), self._url, parser.get_http_version().encode())]
-        lines += [b"%b: %b" % header for header in self._headers if not header[0].endswith(b"connection")]
+        lines += [b"%b: %b" % (name, value) for name, value in self._headers if not name.endswith(b"connection")]
         self._url = b""
         self._headers = []
         self._is_upgrade = True
@@ -262,8 +271,10 @@ class HttpProtocol(asyncio.Protocol):
         if self.transport.is_closing() or not (self._parser or requests):
             return
         phase: Phase
-        if not requests or (self._is_full and not self._task):
-            phase = "head" if (self._in_head or self._pending_bytes) and not self._is_full else "idle"
+        has_unread_response = self._is_full and not self._task
+        if not requests or has_unread_response:
+            awaits_head = self._in_head or self._pending_bytes
+            phase = "head" if awaits_head and not self._is_full else "idle"
         else:
             request = requests[0]
             phase = "busy" if request.is_complete else "body"
@@ -274,17 +285,25 @@ class HttpProtocol(asyncio.Protocol):
                 request.wake()
         if phase != self._phase:
             self._enter(phase)
+        # Stop reading while a pipelined request waits, or while the handler has not taken enough of the body.
         must_pause = len(requests) > 1
         if requests and phase != "busy":
             must_pause = must_pause or len(requests[0].unread) > UNREAD_BYTES_MAX
-        if must_pause or self._is_paused:  # also if it is paused: uvloop ignores a pause within `connection_made`
-            self._is_paused = must_pause
-            (self.transport.pause_reading if must_pause else self.transport.resume_reading)()
+        if must_pause:  # also if it is paused: uvloop ignores a pause within `connection_made`
+            self._is_paused = True
+            self.transport.pause_reading()
+        elif self._is_paused:
+            self._is_paused = False
+            self.transport.resume_reading()
 
     async def _respond(self, request: HttpRequest) -> None:
+        """Handle the first request and write its response. Then continue with the next one, or close the connection."""
+        response: HttpResponse | None
         try:
-            refusal = request.failure and problem_response(Refused(400, request.failure))
-            response = refusal or await self._server.answer(request)
+            if request.failure:
+                response = problem_response(Refused(400, request.failure))
+            else:
+                response = await self._server.answer(request)
             await asyncio.sleep(0)  # the responses of this turn are written in a row, which takes less CPU time
         except BaseException:
             self.abort()
@@ -298,8 +317,8 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
             return
         self._requests.popleft()
-        is_last = not (request.keep_alive and request.is_complete) or CLOSE_HEADER in response.headers
-        is_last = is_last or self._server.stopping.is_set()
+        is_reusable = request.keep_alive and request.is_complete
+        is_last = not is_reusable or CLOSE_HEADER in response.headers or self._server.stopping.is_set()
         self.transport.write(encode_response(response, has_body=request.method != "HEAD", is_last=is_last))
         if is_last:
             self._close()
@@ -317,6 +336,7 @@ class HttpProtocol(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _leave(self) -> None:
+        """Stop handling the connection as HTTP, because it is closed or a stream takes it over."""
         self._parser = None  # it refers to this object
         self._requests.clear()
         self._server.connections.remove(self)
@@ -340,6 +360,7 @@ class HttpProtocol(asyncio.Protocol):
         self._timer = self._loop.call_later(self._deadline_s - self._loop.time(), self._check_deadline)
 
     def _check_deadline(self) -> None:
+        """Abort the connection if its phase has timed out. If the deadline has moved, set the timer again."""
         self._timer = None
         if self._phase == "busy":
             return

@@ -29,7 +29,8 @@ NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})
 RpcReply = envelope.JsonRpcReply | envelope.JsonRpcErrorReply
 BatchItem = tuple[msgspec.Raw, envelope.JsonRpcRequest | ClaudeBenchError]
 QUERIES_AT_ONCE = 16
-SLICE_CALLS, SLICE_S = 32, 0.05  # a slice whose calls wait gives up its turn after this time
+SLICE_CALLS = 32  # the calls of a batch that start together
+SLICE_S = 0.05  # a slice whose calls wait gives up its turn after this time
 RESPONSE_BYTES_MAX = 4 * 1_048_576
 
 
@@ -40,7 +41,8 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
     """
     try:
         envelope.check_body(body)
-        requests = envelope.read_batch(body) if body.lstrip()[:1] == b"[" else None
+        is_batch = body.lstrip()[:1] == b"["
+        requests = envelope.read_batch(body) if is_batch else None
         if requests is not None and IDEMPOTENCY_KEY in headers:
             raise InvalidRequest(
                 "the header Idempotency-Key is for a single request; in a batch, give each request its own "
@@ -77,7 +79,8 @@ async def _run_batch(
 ) -> HttpResponse:
     """Run the requests in order. If the response is full, the remaining requests are rejected."""
     replies: list[bytes] = []
-    size = age_ms = 0
+    size = 0
+    age_ms = 0  # of the oldest degraded result
     turn = None
     for chunk in _split_batch(access, bodies, headers):
         calls = []
@@ -85,13 +88,16 @@ async def _run_batch(
         for body, request in chunk:
             turn = BatchTurn(turn)
             calls.append(partial(_run_request, access, body, request, headers, turn, is_checked=is_checked, full=full))
-        for (_, request), outcome in zip(chunk, await _run_in_slices(access.dispatcher, calls), strict=True):
+        outcomes = await _run_in_slices(access.dispatcher, calls)
+        for (_, request), outcome in zip(chunk, outcomes, strict=True):
             if reply := _encode_outcome(request, outcome):
                 replies.append(reply)
                 size += len(reply)
             if isinstance(outcome, envelope.JsonRpcReply) and outcome.metadata is not msgspec.UNSET:
                 age_ms = max(age_ms, outcome.metadata.age_ms)
-    return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers("", age_ms)) if replies else NO_CONTENT
+    if not replies:
+        return NO_CONTENT
+    return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers("", age_ms))
 
 
 async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:
@@ -125,7 +131,13 @@ def _encode_outcome(
 
 
 def _encode_unexpected(request: envelope.JsonRpcRequest | ClaudeBenchError, error: BaseException) -> bytes:
-    name, id_ = (request.method, request.id) if isinstance(request, envelope.JsonRpcRequest) else ("", None)
+    """Log an unexpected error, and return the encoded error reply, or b'' for a notification."""
+    if isinstance(request, envelope.JsonRpcRequest):
+        name = request.method
+        id_ = request.id
+    else:
+        name = ""
+        id_ = None
     internal_error = log_internal_error(name, error)
     return b"" if id_ is msgspec.UNSET else encode_json(envelope.make_error_reply(internal_error, id_))
 
@@ -143,13 +155,15 @@ def _split_batch(
     calls: dict[str, int] = {}
     for body in bodies:
         request = _parse_request(body, headers)
-        if isinstance(request, envelope.JsonRpcRequest) and (bound := registry.bound.get(method := request.method)):
-            count = calls[method] = calls.get(method, 0) + 1
-            if count > (batch_max := bound.command.batch_max):
-                message = f"a batch can contain {batch_max} calls of {method}; send the others in another batch"
+        if isinstance(request, envelope.JsonRpcRequest) and request.method in registry.bound:
+            method = request.method
+            command = registry.bound[method].command
+            calls[method] = calls.get(method, 0) + 1
+            if calls[method] > command.batch_max:
+                message = f"a batch can contain {command.batch_max} calls of {method}; send the others in another batch"
                 request = LimitReached(message, reason="batch")
-            else:
-                queries += not bound.command.changes
+            elif not command.changes:
+                queries += 1
         chunk.append((body, request))
         if queries == QUERIES_AT_ONCE:
             yield chunk
@@ -179,7 +193,11 @@ async def _run_request(
     is_checked: bool = False,
     full: bool = False,
 ) -> RpcReply | None:
-    """Run one request. With `is_checked`, `check_text` has accepted the whole batch."""
+    """Run one request, and return its reply, or None for a notification.
+
+    In a batch, `turn` keeps the requests in order, `is_checked` means that `check_text` has accepted the whole batch,
+    and `full` rejects the request because the response is already too large.
+    """
     if isinstance(request, ClaudeBenchError):
         if turn:
             turn.end()
@@ -190,7 +208,8 @@ async def _run_request(
         if not is_checked:
             envelope.check_text(bytes(body))
         caller = await find_caller(access, request.method, request.metadata, "jsonrpc", headers)
-        caller = replace(caller, turn=turn) if turn else caller
+        if turn:
+            caller = replace(caller, turn=turn)
         result = await access.dispatcher.dispatch(request.method, request.params, caller)
         return None if request.id is msgspec.UNSET else envelope.make_reply(result, request.id)
     except ClaudeBenchError as error:

@@ -55,7 +55,7 @@ def describe_tool(command: CommandSpec) -> Json:
     return {
         "name": command.tool_name,
         "title": command.title or command.tool_name.replace("_", " ").capitalize(),
-        "description": "\n\n".join(" ".join(each.split()) for each in paragraphs),
+        "description": "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs),
         "inputSchema": input_schema(command.input),
         "annotations": {
             "readOnlyHint": not command.changes,
@@ -101,8 +101,9 @@ def _error_sentences(error: ClaudeBenchError) -> Iterator[str]:
         yield "Correct them and call the tool again."
     else:
         yield f"{error.message[:1].upper()}{error.message[1:].rstrip('.')}."
-    if isinstance(delay := error.data.get("retryAfterMs"), int | float) and "retry after" not in error.message:
-        yield f"Try again in {delay / 1000:.1f} s."
+    delay_ms = error.data.get("retryAfterMs")
+    if isinstance(delay_ms, int | float) and "retry after" not in error.message:
+        yield f"Try again in {delay_ms / 1000:.1f} s."
     if reference := error.data.get("reference"):
         yield f"The server log explains it at {reference}."
     if error.outcome == "unknown":
@@ -183,6 +184,7 @@ def _read_params(params: msgspec.Raw) -> McpParams:
 
 
 def _is_stateless(method: str, params: McpParams, headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a request uses a revision of MCP that has no `initialize` handshake."""
     revision = headers.get(b"mcp-protocol-version", b"").decode("latin-1")
     has_handshake = revision in ("", *HANDSHAKE_REVISIONS)
     return method == "server/discover" or VERSION_KEY in params.meta or not has_handshake
@@ -263,7 +265,8 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
 async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
     command = access.dispatcher.registry.find_tool(params.name)
     metadata = read_metadata(headers)
-    if isinstance(traceparent := params.meta.get("traceparent"), str):
+    traceparent = params.meta.get("traceparent")
+    if isinstance(traceparent, str):
         metadata = msgspec.structs.replace(metadata, traceparent=traceparent[:TEXT_MAX])
     try:
         session = await access.find_session(_find_clues(params.meta, headers))
@@ -281,14 +284,17 @@ def _find_clues(meta: Json, headers: Mapping[bytes, bytes]) -> SessionClues:
     """Return what a request reveals about its session: headers of our stdio server, and fields that clients add."""
 
     def text(key: str) -> str:
-        return value if isinstance(value := meta.get(key), str) and len(value) <= TEXT_MAX else ""
+        value = meta.get(key)
+        return value if isinstance(value, str) and len(value) <= TEXT_MAX else ""
 
-    session_id, thread_id = text("sessionId"), text("threadId")  # Codex and Copilot; a subagent is a thread
+    # Codex and Copilot send these two fields. A subagent is a thread.
+    session_id = text("sessionId")
+    thread_id = text("threadId")
     clues = read_clues(headers)
-    found = {
+    meta_clues = {
         "agent": "codex" if session_id and clues.agent != "copilot" else "",
         "session_id": session_id,
         "subagent_id": thread_id if thread_id != session_id else "",
         "tool_use_id": text("claudecode/toolUseId") or text("callId") or text("ai.opencode/sessionID"),
     }
-    return msgspec.structs.replace(clues, **{name: value for name, value in found.items() if value})
+    return msgspec.structs.replace(clues, **{name: value for name, value in meta_clues.items() if value})

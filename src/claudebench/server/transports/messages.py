@@ -140,6 +140,8 @@ class BareRequest(msgspec.Struct):
 
 
 class _MessageHead(msgspec.Struct):
+    """The fields that identify a message's format: ours, the 2025 server's, or bare JSON-RPC."""
+
     type: Any = msgspec.UNSET
     action: Any = msgspec.UNSET
     jsonrpc: Any = msgspec.UNSET
@@ -192,6 +194,7 @@ def _translate_legacy(message: _LegacyMessage) -> ClientMessage | BareRequest:
 
 
 def encode_text_frame(text: bytes) -> bytes:
+    """Return a WebSocket text frame: the byte 0x81, the length in 7, 16 or 64 bits, and the text."""
     size = len(text)
     if size < LENGTH_7_BITS:
         return b"\x81%c%b" % (size, text)

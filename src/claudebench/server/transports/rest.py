@@ -74,5 +74,6 @@ def document(api: ApiDescription, headers: dict[bytes, bytes]) -> HttpResponse:
     return HttpResponse(200, api.text, (JSON_HEADER, (b"etag", tag), REVALIDATE))
 
 
-def _matches_etag(given: bytes, tag: bytes) -> bool:
-    return given.strip() == b"*" or tag in (each.strip().removeprefix(b"W/") for each in given.split(b","))
+def _matches_etag(if_none_match: bytes, tag: bytes) -> bool:
+    cached_tags = (part.strip().removeprefix(b"W/") for part in if_none_match.split(b","))
+    return if_none_match.strip() == b"*" or tag in cached_tags

@@ -100,6 +100,8 @@ def _one_line(json: bytes) -> bytes:
 
 
 class SseConnection:
+    """One client of `/events`. The feed writes its events to this object."""
+
     kind: ConnectionKind = "sse"
     encoder = staticmethod(encode_event)
 
@@ -156,6 +158,7 @@ class SseConnection:
             self._listener.resume()
 
     def _keep_alive(self) -> None:
+        """Send a keep-alive comment, and schedule the next one. The first call only starts the timer."""
         if self._keep_alive_timer and self._listener and not self.is_full:
             self._send(b": keep-alive\nid: %b\n\n" % self._listener.position.encode())
         self._keep_alive_timer = asyncio.get_running_loop().call_later(KEEP_ALIVE_S, self._keep_alive)

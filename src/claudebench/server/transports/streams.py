@@ -34,7 +34,10 @@ _KEY = re.compile(rb"[A-Za-z0-9+/]{22}==")
 
 
 class OpenStream(asyncio.Protocol):
-    """`is_full` while the client does not read. `on_drain` is called when it reads again."""
+    """A long-lived connection that has taken over the socket of an HTTP request.
+
+    `is_full` is true while the client does not read. `on_drain` is called when it reads again.
+    """
 
     def __init__(self, request: HttpRequest) -> None:
         self.is_full = False
@@ -91,7 +94,10 @@ class ResponseStream(OpenStream):
 
 
 class WebSocketStream(OpenStream):
-    """Encoded frames are written to it. A client that does not answer a ping within 20 s is disconnected."""
+    """The server's end of a WebSocket. A client that does not answer a ping within 20 s is disconnected.
+
+    `write` takes frames that are already encoded.
+    """
 
     def __init__(self, request: HttpRequest, subprotocol: bytes) -> None:
         """Accept the upgrade. `subprotocol` may be empty.
@@ -162,25 +168,28 @@ class WebSocketStream(OpenStream):
             self._transport.pause_reading()
         is_open = self._frames.state is OPEN
         self._frames.receive_data(data)
-        for frame in self._frames.events_received() if is_open else ():
+        frames = self._frames.events_received() if is_open else ()
+        for frame in frames:
             assert isinstance(frame, Frame)
             if frame.opcode is Opcode.PONG:
                 self._awaits_pong = False
-            elif frame.opcode in DATA_OPCODES and (failure := self._add_fragment(frame)):
-                self._frames.fail(*failure)
-                break
-        self._frames.events_received()
+            elif frame.opcode in DATA_OPCODES:
+                failure = self._add_fragment(frame)
+                if failure:
+                    self._frames.fail(*failure)
+                    break
+        self._frames.events_received()  # discards the frames that arrive while the socket closes
         self._flush()
 
     def _add_fragment(self, frame: Frame) -> tuple[CloseCode, str] | None:
-        """Return why the socket must be closed, if it must."""
+        """Collect a fragment, and queue the message once it is complete. Return a close code and reason if invalid."""
         fragments = self._fragments
         fragments.append(frame)
         if len(fragments) > FRAGMENTS_MAX:
             return CloseCode.POLICY_VIOLATION, "a message has too many fragments"
         if frame.fin:
             self._fragments = []
-            text = b"".join(each.data for each in fragments) if fragments[0].opcode is Opcode.TEXT else None
+            text = b"".join(fragment.data for fragment in fragments) if fragments[0].opcode is Opcode.TEXT else None
             if text and not _is_utf8(text):
                 return CloseCode.INVALID_DATA, "text must be UTF-8"
             self._messages.append(text)
@@ -210,8 +219,10 @@ class WebSocketStream(OpenStream):
 
 
 def _is_utf8(data: bytes) -> bool:
+    if data.isascii():
+        return True
     try:
-        data.isascii() or data.decode()
+        data.decode()
     except UnicodeDecodeError:
         return False
     return True

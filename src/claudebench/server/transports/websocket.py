@@ -36,13 +36,14 @@ BEARER = b"bearer."
 IN_FLIGHT_MAX = 16  # commands, not counting those that wait for a task
 WAITING_MAX = 100
 UNSENT_BYTES_MAX = 1_048_576
+# Close codes.
 GOING_AWAY = 1001
 LAGGED = 4000
 
 
 def add_subprotocol_token(request: HttpRequest) -> None:
     """Add the token of a browser, which can send it only as a subprotocol, to the headers."""
-    tokens = [each.removeprefix(BEARER) for each in _offered_subprotocols(request) if each.startswith(BEARER)]
+    tokens = [offer.removeprefix(BEARER) for offer in _offered_subprotocols(request) if offer.startswith(BEARER)]
     if not tokens or b"authorization" in request.headers:
         return
     try:
@@ -54,7 +55,7 @@ def add_subprotocol_token(request: HttpRequest) -> None:
 
 def _offered_subprotocols(request: HttpRequest) -> list[bytes]:
     values = (value for name, value in request.header_list if name == b"sec-websocket-protocol")
-    return [each.strip() for value in values for each in value.split(b",")]
+    return [offer.strip() for value in values for offer in value.split(b",")]
 
 
 async def answer(
@@ -80,6 +81,8 @@ async def answer(
 
 
 class WebSocketConnection:
+    """One client of `/ws`: its subscription to events, and its running commands."""
+
     kind: ConnectionKind = "websocket"
     encoder = staticmethod(messages.encode_event)
 
@@ -212,6 +215,7 @@ class WebSocketConnection:
         self._has_room.set()
 
     def _grant_command_access(self) -> CallerAccess:
+        """Return the caller's access, with waiting calls counted against this socket's limit instead of HTTP's."""
         access = self._grant_access()
         if access.connection is None:
             return access
@@ -230,6 +234,7 @@ class WebSocketConnection:
             self._waiting -= 1
 
     async def _execute(self, request: bytes, *, bare: bool) -> None:
+        """Run a JSON-RPC request and send the reply, without a wrapper if `bare`. Disconnect a client that lags."""
         try:
             with self._tracer.begin("request", f"WebSocket {PATH}"):
                 body = (await jsonrpc.answer(request, self._grant_command_access)).body

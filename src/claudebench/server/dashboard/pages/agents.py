@@ -54,11 +54,11 @@ class AgentGroup(NamedTuple):
     @property
     def sessions(self) -> int:
         """The number of running agents without subagents."""
-        return sum(1 for each in self.rows if not each.session.parent and each.session.state != "ended")
+        return sum(1 for row in self.rows if not row.session.parent and row.session.state != "ended")
 
 
 async def read_agents(page: PageRequest) -> PageContent:
-    """Return the page `/agents`, or that of one agent: `/agents/WORKSPACE/INSTANCE`."""
+    """Return the page `/agents`, or one agent's page: `/agents/WORKSPACE/INSTANCE`."""
     workspace, _, instance = page.path.removeprefix("/agents").strip("/").partition("/")
     workspace = page.app.resolve_workspace(workspace, page.identity) if workspace else ""
     text = page.query.get("q", "").strip()
@@ -66,23 +66,25 @@ async def read_agents(page: PageRequest) -> PageContent:
         read_agents_and_questions(page), read_workers(page), page.read("agent.list_halts"), page.read_all("lease.list")
     )
     usage = await page.read_all("usage.list", by=["workspace", "session"])
-    shown = [each for each in [*rows, *workers] if _matches(each, text, leases.leases)]
-    own = [each for each in halts.halts if (each.member or page.identity.member) == page.identity.member]
+    shown = [row for row in [*rows, *workers] if _matches(row, text, leases.leases)]
+    user_halts = [halt for halt in halts.halts if not halt.member or halt.member == page.identity.member]
     values = {
         "awaited": _find_waiting(rows),
-        "groups": _group(shown, own),
+        "groups": _group(shown, user_halts),
         "total": len(rows) + len(workers),
-        "halt": _find_halt(own, ""),
-        "other_halts": [each for each in halts.halts if each not in own],
-        "usage": {(each.group["workspace"], each.group["session"]): each for each in usage.rows},
+        "halt": _find_halt(user_halts, ""),
+        "other_halts": [halt for halt in halts.halts if halt not in user_halts],
+        "usage": {(row.group["workspace"], row.group["session"]): row for row in usage.rows},
         "text": text,
         "selected": (workspace, instance),
     }
     if instance:
-        values["leases"] = [each for each in leases.leases if (each.workspace, each.instance_id) == values["selected"]]
+        values["leases"] = [
+            lease for lease in leases.leases if (lease.workspace, lease.instance_id) == values["selected"]
+        ]
         return PageContent("agent.html", instance, values | await read_agent(page, workspace, instance))
     denied = await page.read("session.list_denied", limit=DENIED_MAX)
-    files = sorted(leases.leases, key=lambda each: (each.workspace, each.path))
+    files = sorted(leases.leases, key=lambda lease: (lease.workspace, lease.path))
     others = {"leases": files[:FILES_MAX], "leases_total": len(leases.leases), "denied": denied.calls}
     return PageContent("agents.html", "Agents", values | others)
 
@@ -90,7 +92,7 @@ async def read_agents(page: PageRequest) -> PageContent:
 def _find_waiting(rows: Iterable[AgentRow]) -> dict[tuple[str, str], list[str]]:
     """Return the agents that wait for a file, by its workspace and path."""
     waiting: dict[tuple[str, str], list[str]] = {}
-    for session in (each.session for each in rows):
+    for session in (row.session for row in rows):
         if session.waits_for:
             waiting.setdefault((session.workspace, session.waits_for), []).append(session.instance_id)
     return waiting
@@ -98,28 +100,32 @@ def _find_waiting(rows: Iterable[AgentRow]) -> dict[tuple[str, str], list[str]]:
 
 async def read_workers(page: PageRequest) -> list[AgentRow]:
     """Return the programs that registered themselves and are no sessions. Those that went offline are left out."""
-    found = await page.read_each("instance.list", limit=WORKERS_MAX)
+    replies = await page.read_each("instance.list", limit=WORKERS_MAX)
     return await asyncio.gather(
         *(
-            _read_worker(page, workspace, each)
-            for workspace, reply in found.items()
-            for each in reply.instances
-            if each.state != "OFFLINE" and "sessionId" not in _metadata(each)
+            _read_worker(page, workspace, instance)
+            for workspace, reply in replies.items()
+            for instance in reply.instances
+            if instance.state != "OFFLINE" and "sessionId" not in _metadata(instance)
         )
     )
 
 
 def _metadata(instance: Instance) -> dict[str, Any]:
-    found: dict[str, Any] = msgspec.json.decode(instance.registration).get("metadata", {})
-    return found
+    metadata: dict[str, Any] = msgspec.json.decode(instance.registration).get("metadata", {})
+    return metadata
 
 
 async def _read_worker(page: PageRequest, workspace: str, instance: Instance) -> AgentRow:
+    """Return a worker's row, which shows it like an agent session with its current task."""
     task: Task | None = None
     if instance.held:
         filters = {"assignedTo": instance.instance_id, "status": "in_progress"}
-        task = next(iter((await page.read("task.list", workspace, **filters, limit=1)).tasks), None)
-    activity = (task and task.progress and task.progress.message) or "working"
+        reply = await page.read("task.list", workspace, **filters, limit=1)
+        task = reply.tasks[0] if reply.tasks else None
+    activity = "working"
+    if task and task.progress and task.progress.message:
+        activity = task.progress.message
     session = SessionInfo(
         workspace=workspace,
         instance_id=instance.instance_id,
@@ -141,7 +147,7 @@ def _matches(row: AgentRow, text: str, leases: Iterable[PathLease]) -> bool:
     """Whether a text is a part of the name, the workspace, the task, the activity or a file of an agent."""
     session = row.session
     holder = session.workspace, session.instance_id
-    files = (each.path for each in leases if (each.workspace, each.instance_id) == holder)
+    files = (lease.path for lease in leases if (lease.workspace, lease.instance_id) == holder)
     task = f"{session.task.id} {session.task.text}" if session.task else ""
     texts = (session.instance_id, row.name, row.program, session.workspace, task, row.verb, row.object, *files)
     return text.lower() in "\n".join(texts).lower()
@@ -149,16 +155,16 @@ def _matches(row: AgentRow, text: str, leases: Iterable[PathLease]) -> bool:
 
 def _group(rows: Sequence[AgentRow], halts: Sequence[HaltInfo]) -> list[AgentGroup]:
     """Return the agents by workspace. Subagents stay below their session, and ended sessions are last."""
-    by_workspace = sorted(rows, key=lambda each: each.session.workspace)
+    by_workspace = sorted(rows, key=lambda row: row.session.workspace)
     return [
-        AgentGroup(workspace, list(found), _find_halt(halts, workspace))
-        for workspace, found in groupby(by_workspace, key=lambda each: each.session.workspace)
+        AgentGroup(workspace, list(workspace_rows), _find_halt(halts, workspace))
+        for workspace, workspace_rows in groupby(by_workspace, key=lambda row: row.session.workspace)
     ]
 
 
 def _find_halt(halts: Sequence[HaltInfo], workspace: str) -> HaltInfo | None:
-    """Return the halt of exactly this workspace, or with '' that of all."""
-    return next((each for each in halts if each.workspace == workspace), None)
+    """Return the halt of exactly this workspace, or with '' the halt of all workspaces."""
+    return next((halt for halt in halts if halt.workspace == workspace), None)
 
 
 class AgentText(NamedTuple):
@@ -170,7 +176,7 @@ class AgentText(NamedTuple):
 
 
 class AgentCall(NamedTuple):
-    """A tool call. `verb` is what the agent did with the code `object`; a denied call has a `reason`."""
+    """A tool call as a row. `verb` is the action, `object` its command or files; a denied call has a `reason`."""
 
     id: str
     at_ms: int
@@ -185,13 +191,13 @@ class AgentCall(NamedTuple):
 
 
 async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[str, Any]:
-    """Return the values of the page.
+    """Return the template values for one agent's page.
 
     Raises:
         NotFound: there is no such agent.
     """
     try:
-        found = await page.read("session.get", workspace, id=instance)
+        details = await page.read("session.get", workspace, id=instance)
     except NotFound:
         raise NotFound(f"There is no agent {instance} in {workspace}. Sessions are kept for 30 days.") from None
     timeline, questions, todos, calls = await asyncio.gather(
@@ -200,39 +206,41 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
         page.read("todo.list", workspace),
         page.read("event.search", workspace, actor=instance, types=["hook.decided"], limit=CALLS_MAX),
     )
-    task = found.session.task and await page.read("task.get", workspace, id=found.session.task.id)
-    names = {each.instance_id: AgentRow(each).name for each in (found.session, *found.subagents)}
+    task = await page.read("task.get", workspace, id=details.session.task.id) if details.session.task else None
+    names = {session.instance_id: AgentRow(session).name for session in (details.session, *details.subagents)}
+    question = next((question for question in questions.questions if question.instance_id == instance), None)
     return {
-        "agent": AgentRow(found.session, next((q for q in questions.questions if q.instance_id == instance), None)),
-        "details": found,
-        "holds_task": task and task.assigned_to == instance,  # a worker holds that of the agent which it runs
-        "progress": task and task.progress,
-        "texts": _collect_texts(found, task, page.now_ms)[:NOTES_MAX],
+        "agent": AgentRow(details.session, question),
+        "details": details,
+        "holds_task": task and task.assigned_to == instance,  # if a worker runs the agent, the worker holds the task
+        "progress": task.progress if task else None,
+        "texts": _collect_texts(details, task, page.now_ms)[:NOTES_MAX],
         "lanes": timeline.lanes,
         "lane_names": names,
         "begin_ms": page.now_ms - TIMELINE_MS,
-        "todos": next((each.todos for each in todos.todo_lists if each.instance_id == instance), []),
-        "calls": [_describe(each) for each in calls.events],
-        "saved": await read_saved_calls(page, workspace, instance) if found.session.agent else None,
+        "todos": next((plan.todos for plan in todos.todo_lists if plan.instance_id == instance), []),
+        "calls": [_describe_call(event) for event in calls.events],
+        "saved": await read_saved_calls(page, workspace, instance) if details.session.agent else None,
     }
 
 
-def _collect_texts(found: SessionDetails, task: Task | None, now_ms: int) -> list[AgentText]:
+def _collect_texts(details: SessionDetails, task: Task | None, now_ms: int) -> list[AgentText]:
     """Return the results and texts of an agent, and the comments of others on its task, newest first."""
     texts = [
-        AgentText(now_ms - each.ago_ms, NOTE_ICONS[each.kind], each.text)
-        for each in found.memory
-        if each.kind in NOTE_ICONS
+        AgentText(now_ms - entry.ago_ms, NOTE_ICONS[entry.kind], entry.text)
+        for entry in details.memory
+        if entry.kind in NOTE_ICONS
     ]
-    comments = [
-        AgentText(unix_ms(each.at), NOTE_ICONS["received"], f"{each.by}: {each.text}")
-        for each in (task and task.comments) or ()
-        if each.by != found.session.instance_id
-    ]
-    return sorted([*texts, *comments], reverse=True)
+    if task and task.comments:
+        texts += [
+            AgentText(unix_ms(comment.at), NOTE_ICONS["received"], f"{comment.by}: {comment.text}")
+            for comment in task.comments
+            if comment.by != details.session.instance_id
+        ]
+    return sorted(texts, reverse=True)
 
 
-def _describe(event: Event) -> AgentCall:
+def _describe_call(event: Event) -> AgentCall:
     call = msgspec.json.decode(event.payload, type=HookDecided)
     paths = [path.removeprefix(f"{call.cwd}/") for path in call.paths or ()]
     verb = "Run" if call.command else call.tool
@@ -240,7 +248,9 @@ def _describe(event: Event) -> AgentCall:
     if stopped := STOPPED.get(call.decision):
         verb = stopped
         object_ = object_ if call.command else f"{call.tool} {object_}"
-    reason = (
-        call.reason if call.decision == "deny" else call.would_be and f"the guard would {call.would_be}: {call.reason}"
-    )
-    return AgentCall(event.id, unix_ms(event.time), call.decision, verb, object_, reason or "")
+    reason = ""
+    if call.decision == "deny":
+        reason = call.reason or ""
+    elif call.would_be:
+        reason = f"the guard would {call.would_be}: {call.reason}"
+    return AgentCall(event.id, unix_ms(event.time), call.decision, verb, object_, reason)

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
 
 Schema = dict[str, Any]
-IGNORED = "Ignored"
-LONG_TEXT = 500
+IGNORED = "Ignored"  # a field whose description starts with this word is left out of the form
+LONG_TEXT = 500  # a field that accepts this many characters gets a text area
 
 DEFAULT = "task.create"
 PERCENTILE_CALLS_MIN = 100
@@ -67,24 +67,23 @@ def form_fields(schema: Schema) -> list[FormField]:
 
 
 def _resolve(schema: Schema, definitions: Mapping[str, Schema]) -> Schema:
-    """Follow a reference, and take the only alternative to null."""
+    """Return a JSON schema with its `$ref` inlined, and with `anyOf: [X, null]` reduced to X."""
     if reference := schema.get("$ref"):
         schema = {**definitions[reference.rpartition("/")[2]], **{key: schema[key] for key in schema if key != "$ref"}}
-    choices = [each for each in schema.get("anyOf", ()) if each.get("type") != "null"]
+    choices = [choice for choice in schema.get("anyOf", ()) if choice.get("type") != "null"]
     if len(choices) == 1:
         return {**_resolve(choices[0], definitions), **{key: schema[key] for key in schema if key != "anyOf"}}
     return schema
 
 
 def _field(name: str, schema: Schema, is_required: bool) -> FormField:  # noqa: FBT001
-    default = schema.get("default")
     limits = {"min": "minimum", "max": "maximum", "minlength": "minLength", "maxlength": "maxLength"}
     return FormField(
         name,
         _kind(schema),
         schema.get("description", ""),
         is_required,
-        "" if default in (None, "", [], {}) else default if isinstance(default, str) else _encode(default),
+        _format_default(schema.get("default")),
         schema.get("enum", []),
         {attribute: schema[keyword] for attribute, keyword in limits.items() if keyword in schema},
     )
@@ -105,7 +104,11 @@ def _kind(schema: Schema) -> Literal["text", "long", "number", "checkbox", "choi
     return "json"
 
 
-def _encode(value: Any) -> str:
+def _format_default(value: Any) -> str:
+    if value in (None, "", [], {}):
+        return ""
+    if isinstance(value, str):
+        return value
     return msgspec.json.encode(value).decode()
 
 
@@ -135,14 +138,14 @@ class CommandRow(NamedTuple):
 
 async def read_commands(page: PageRequest) -> PageContent:
     """Return the page `/commands` or `/commands/NAME`."""
-    found, metrics, circuits = await asyncio.gather(
+    listed, metrics, circuits = await asyncio.gather(
         page.read("command.list"), page.read("system.metrics"), page.read("circuit.list")
     )
-    measured = {each.command: each for each in metrics.commands if each.calls}
-    open_circuits = {each.circuit: each.state for each in circuits.circuits if each.state != "closed"}
+    measured = {figures.command: figures for figures in metrics.commands if figures.calls}
+    open_circuits = {circuit.circuit: circuit.state for circuit in circuits.circuits if circuit.state != "closed"}
     rows = {
         info.name: CommandRow(info, measured.get(info.name), open_circuits.get(info.name, ""))
-        for info in found.commands
+        for info in listed.commands
         if "http" in info.transports
     }
     name = page.path.removeprefix("/commands").strip("/")
@@ -154,7 +157,7 @@ async def read_commands(page: PageRequest) -> PageContent:
     sort = page.query.get("sort", "")
     fields = form_fields(selected.info.input)
     values = {
-        "rows": _sort([row for row in rows.values() if all(word in _text(row) for word in words)], sort),
+        "rows": _sort([row for row in rows.values() if all(word in _searchable_text(row) for word in words)], sort),
         "sort": sort,
         "sorts": SORTS,
         "url": partial(_url, page),
@@ -180,7 +183,7 @@ def _sort(rows: list[CommandRow], column: str) -> list[CommandRow]:
     return sorted(rows, key=lambda row: getattr(row, column) or 0, reverse=True) if column in SORTS else rows
 
 
-def _text(row: CommandRow) -> str:
+def _searchable_text(row: CommandRow) -> str:
     return f"{row.info.name} {row.info.summary}".lower()
 
 
@@ -188,10 +191,10 @@ def _describe_limits(page: LimitPage) -> str:
     limits: list[CommandLimits] = page.commands
     if not page.enabled:
         return "This server applies no rate limits."
-    rules = [
-        f"{count} a {UNITS.get(unit, unit)} {'for each caller' if rule.key == 'caller' else 'in all'}"
-        for command in limits
-        for rule in command.limits
-        for count, unit in [rule.rate.split("/")]
-    ]
+    rules = []
+    for command in limits:
+        for rule in command.limits:
+            count, unit = rule.rate.split("/")
+            scope = "for each caller" if rule.key == "caller" else "in all"
+            rules.append(f"{count} a {UNITS.get(unit, unit)} {scope}")
     return f"At most {' and '.join(rules)}." if rules else "No rate limit."

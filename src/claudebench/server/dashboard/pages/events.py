@@ -63,7 +63,7 @@ FAILURES = frozenset({"task.failed", "event.dead", "webhook.disabled", "security
 
 
 class EventText(NamedTuple):
-    """What happened, with the command or the files as `code`, and a `detail` such as an error."""
+    """An event's description: what happened, the command or the files as `code`, and a `detail` such as an error."""
 
     words: str
     code: str = ""
@@ -71,7 +71,7 @@ class EventText(NamedTuple):
 
 
 def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventText:
-    """Return what happened. `task_text` is that of the task with this subject, or ''."""
+    """Return an event's description. `task_text` is the text of the task that it is about, or ''."""
     if event.type == "hook.decided":
         return _describe_decision(msgspec.json.decode(event.payload, type=HookDecided))
     payload = event.data
@@ -80,11 +80,14 @@ def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventT
     if event.type in {"undo.saved", "undo.applied"}:
         verb = f"Undid {payload['target']} in" if "target" in payload else "Changed"
         files = count_noun(payload["files"], "file") if payload["files"] else "the history of git"
-        return EventText(f"{verb} {files}. To take it back:", f"claudebench undo {event.subject}")
-    code = "" if event.type.startswith("task.") else _first(payload, CODE_FIELDS)
-    detail = "" if code else _first(payload, TEXT_FIELDS)
-    if event.type.startswith("task.") and (text := task_text or payload.get("doc", {}).get("text")):
-        return EventText(describe_value(text), "", detail)
+        return EventText(f"{verb} {files}. To undo it:", f"claudebench undo {event.subject}")
+    is_about_task = event.type.startswith("task.")
+    code = "" if is_about_task else _describe_first_field(payload, CODE_FIELDS)
+    detail = "" if code else _describe_first_field(payload, TEXT_FIELDS)
+    if is_about_task:
+        text = task_text or payload.get("doc", {}).get("text")
+        if text:
+            return EventText(describe_value(text), "", detail)
     words = catalogue.types[event.type].description if event.type in catalogue.types else event.type
     return EventText(begin_sentence(words) + (":" if code else ""), code, detail)
 
@@ -112,7 +115,8 @@ def _describe_decision(call: HookDecided) -> EventText:
     )
 
 
-def _first(payload: dict[str, Any], names: tuple[str, ...]) -> str:
+def _describe_first_field(payload: dict[str, Any], names: tuple[str, ...]) -> str:
+    """Return the value of the first of these fields that is not empty, as one line."""
     value = next((payload[name] for name in names if payload.get(name)), "")
     if isinstance(value, dict) and "call" in value:  # the call of a question
         value = value["call"]
@@ -161,11 +165,14 @@ class _WorkspaceLog:
     events: list[WorkspaceEvent] = field(default_factory=list)
 
     async def read(self, page: PageRequest, filters: dict[str, Any], limit: int) -> None:
-        found = await page.read("event.search", self.name, after=self.after, before=self.oldest, limit=limit, **filters)
-        self.events += (WorkspaceEvent(self.name, event) for event in found.events)
-        self.newest = self.newest or found.next_after
-        self.oldest, self.has_more = found.next_before, found.has_more
-        self.gap, self.is_trimmed = found.trimmed or found.lost or "", bool(found.trimmed)
+        """Read the next older events that match the filters."""
+        reply = await page.read("event.search", self.name, after=self.after, before=self.oldest, limit=limit, **filters)
+        self.events += (WorkspaceEvent(self.name, event) for event in reply.events)
+        self.newest = self.newest or reply.next_after
+        self.oldest = reply.next_before
+        self.has_more = reply.has_more
+        self.gap = reply.trimmed or reply.lost or ""
+        self.is_trimmed = bool(reply.trimmed)
 
 
 async def read_log(
@@ -190,18 +197,21 @@ async def read_log(
     logs = [_WorkspaceLog(name, after.get(name, ""), before) for name in workspaces]
     unread = logs
     per_read = min(max(2 * limit // max(len(logs), 1), EVENTS_PER_READ_MIN), limit)
+    # Read all logs backwards in rounds, and merge their events. A log is read further only while it could still have an
+    # event that is newer than the last one on the page.
     for _ in range(ROUNDS_MAX):
         await asyncio.gather(*(log.read(page, filters, per_read) for log in unread))
-        events = sorted((each for log in logs for each in log.events), key=_position, reverse=True)
-        last = _position(events[limit - 1]) if len(events) >= limit else (0, 0)
-        unread = [log for log in logs if log.has_more and parse_position(log.oldest) > last]
+        events = sorted((logged for log in logs for logged in log.events), key=_position, reverse=True)
+        last_on_page = _position(events[limit - 1]) if len(events) >= limit else (0, 0)
+        unread = [log for log in logs if log.has_more and parse_position(log.oldest) > last_on_page]
         if not unread:
             break
+    # If the rounds have run out, the result is complete only back to where the least advanced log has stopped.
     searched_to = max((log.oldest for log in unread), key=parse_position, default="")
     if not searched_to and (len(events) > limit or any(log.has_more for log in logs)):
         searched_to = events[limit - 1].event.id
     return LogRows(
-        [each for each in events if _position(each) >= parse_position(searched_to)],
+        [logged for logged in events if _position(logged) >= parse_position(searched_to)],
         [LogGap(log.name, log.after, log.gap, log.is_trimmed) for log in logs if log.gap],
         {log.name: log.newest for log in logs if log.newest},
         searched_to,
@@ -229,12 +239,12 @@ class EventRow(NamedTuple):
 
     @property
     def by(self) -> str:
-        """The agent, with its person and machine on a shared server; else `operator`, or ''."""
+        """The agent, with its user and machine on a shared server; else `operator`, or ''."""
         return describe_caller(asdict(self.event)) or self.event.role
 
     @property
     def type_class(self) -> str:
-        """The CSS class of its type: failures are red, questions have the colour of what a person can do."""
+        """The CSS class of its type: failures are red, and questions have the accent colour."""
         if self.event.type in FAILURES or self.text.words == "Denied":
             return "is-danger"
         return "is-accent" if self.event.type == "approval.requested" else "second"
@@ -243,8 +253,8 @@ class EventRow(NamedTuple):
     def subject(self) -> str:
         """The subject, unless it is the agent that made the change, or its session."""
         event = self.event
-        is_own = event.subject in ("-", event.actor, event.session_id) or event.type.startswith("instance.")
-        return "" if is_own else event.subject
+        is_redundant = event.subject in ("-", event.actor, event.session_id) or event.type.startswith("instance.")
+        return "" if is_redundant else event.subject
 
     @property
     def is_about_task(self) -> bool:
@@ -252,7 +262,7 @@ class EventRow(NamedTuple):
 
 
 async def read_events(page: PageRequest) -> PageContent:
-    """Return the page `/events`, or that of one event: `/events/WORKSPACE/POSITION`."""
+    """Return the page `/events`, or one event's page: `/events/WORKSPACE/POSITION`."""
     match page.path.split("/")[2:]:
         case [workspace, position] if is_workspace(workspace):
             return await _read_event(page, workspace, position)
@@ -308,7 +318,7 @@ async def _older_url(page: PageRequest, workspaces: list[str], log: LogRows) -> 
     if "archived" in page.query or "after" in page.query:
         return ""
     bounds = await asyncio.gather(*(page.app.services[EventLog].bounds(name) for name in workspaces))
-    trimmed = max((each.trimmed for each in bounds if each.trimmed), key=parse_position, default="")
+    trimmed = max((bound.trimmed for bound in bounds if bound.trimmed), key=parse_position, default="")
     return _archive_url(page, trimmed) if trimmed else ""
 
 
@@ -342,11 +352,12 @@ async def _read_event(page: PageRequest, workspace: str, position: str) -> PageC
 async def _find_event(page: PageRequest, workspace: str, position: str, *, archived: bool) -> Event | None:
     milliseconds, sequence = parse_position(check_position(position))
     before = f"{milliseconds}-{sequence + 1}"
-    found = await page.read("event.search", workspace, before=before, limit=1, archived=archived)
-    return next((event for event in found.events if event.id == position), None)
+    reply = await page.read("event.search", workspace, before=before, limit=1, archived=archived)
+    return next((event for event in reply.events if event.id == position), None)
 
 
 def _filters(search: SearchText, kind: str) -> dict[str, Any]:
+    """Return the parameters of `event.search` for a search text and the selected kind of events."""
     type_ = search.fields.get("type", "")
     text = search.words.split()
     if kind == "denied":
@@ -373,7 +384,7 @@ async def _describe(page: PageRequest, events: list[WorkspaceEvent]) -> list[Eve
 
 async def _read_task_texts(page: PageRequest, events: list[WorkspaceEvent]) -> dict[tuple[str, str], str]:
     """Return the texts of the tasks to which the newest events belong, by workspace and id."""
-    ids = dict.fromkeys((each.workspace, each.event.subject) for each in events if each.event.type.startswith("task."))
+    ids = dict.fromkeys((workspace, event.subject) for workspace, event in events if event.type.startswith("task."))
     wanted = list(ids)[:TASK_TEXTS_MAX]
     tasks = await asyncio.gather(
         *(page.read("task.get", workspace, id=id_) for workspace, id_ in wanted), return_exceptions=True
@@ -383,8 +394,8 @@ async def _read_task_texts(page: PageRequest, events: list[WorkspaceEvent]) -> d
 
 def _url(page: PageRequest, **changes: str) -> str:
     """Return the path of the page with other parameters; '' removes one."""
-    kept = {name: page.query[name] for name in ("q", "kind", "before", "archived") if page.query.get(name)}
-    return page.url("/events", **(kept | changes))
+    current = {name: page.query[name] for name in ("q", "kind", "before", "archived") if page.query.get(name)}
+    return page.url("/events", **(current | changes))
 
 
 def format_positions(positions: dict[str, str]) -> str:

@@ -9,13 +9,15 @@ import asyncio
 import re
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from claudebench.errors import NotFound
 from claudebench.machine.workspace import shorten_workspaces, without_hash
 from claudebench.server.dashboard.page import SECTIONS, SERVER_SECTIONS, PageContent
+from claudebench.server.dashboard.pages.task import TaskRow
 
 if TYPE_CHECKING:
+    from claudebench.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
 
 TEXT_MAX = 200
@@ -48,24 +50,32 @@ async def read_go_to(page: PageRequest) -> PageContent:
 
 
 async def _find_agents(page: PageRequest, text: str) -> list[Match]:
-    found = [
-        Match("agents", each.instance_id, f"{page.root}/agents/{each.workspace}/{each.instance_id}", "", each.workspace)
-        for each in (await page.read_all("session.list")).sessions
-        if _contains(f"{each.instance_id} {without_hash(each.workspace)}", text)
+    matches = [
+        Match(
+            "agents",
+            session.instance_id,
+            f"{page.root}/agents/{session.workspace}/{session.instance_id}",
+            "",
+            session.workspace,
+        )
+        for session in (await page.read_all("session.list")).sessions
+        if _contains(f"{session.instance_id} {without_hash(session.workspace)}", text)
     ]
-    return found[:MATCHES_MAX]
+    return matches[:MATCHES_MAX]
 
 
 async def _find_tasks(page: PageRequest, text: str) -> list[Match]:
+    """Return the tasks whose id is `text`, or else the recently changed tasks that contain it."""
     names = await page.workspaces()
     if TASK_ID.fullmatch(text):
         named = await asyncio.gather(*(_find_task(page, name, text) for name in names))
-        return [each for each in named if each][:MATCHES_MAX]
+        return [match for match in named if match][:MATCHES_MAX]
     limit = max(10, TASKS_READ_MAX // max(1, len(names)))
     replies = await page.read_each("task.list", orderBy="updatedAt", limit=min(limit, 100))
-    found = [(name, task) for name, reply in replies.items() for task in reply.tasks if _contains(task.text, text)]
-    found.sort(key=lambda each: each[1].updated_at, reverse=True)
-    return [_task_match(page, name, task) for name, task in found[:MATCHES_MAX]]
+    rows = [TaskRow(name, task) for name, reply in replies.items() for task in reply.tasks]
+    matching = [row for row in rows if _contains(row.task.text, text)]
+    matching.sort(key=lambda row: row.task.updated_at, reverse=True)
+    return [_task_match(page, name, task) for name, task in matching[:MATCHES_MAX]]
 
 
 async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Match | None:
@@ -74,18 +84,18 @@ async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Match |
     return None
 
 
-def _task_match(page: PageRequest, workspace: str, task: Any) -> Match:
+def _task_match(page: PageRequest, workspace: str, task: Task) -> Match:
     return Match(task.status, task.text, f"{page.root}/tasks/{workspace}/{task.id}", task.id, workspace)
 
 
 async def _find_repositories(page: PageRequest, text: str) -> list[Match]:
     names = await page.all_workspaces()
-    found = [
+    matches = [
         Match("bench", short, f"/w/{name}/")
         for name, short in shorten_workspaces(names).items()
         if _contains(name, text)
     ]
-    return found[:MATCHES_MAX]
+    return matches[:MATCHES_MAX]
 
 
 def _contains(value: str, text: str) -> bool:

@@ -53,25 +53,29 @@ async def read_health(page: PageRequest) -> PageContent:
         _read_lags(page),
         _read_servers(page),
     )
-    checks = {each.name: each for each in report.checks if _is_shown(each)}
+    checks = {check.name: check for check in report.checks if _is_shown(check)}
     agents = [name for name in checks if name not in (*STORE, *MACHINE)]
     groups = {
         "Store": _rows(checks, STORE),
         "Machine": _rows(checks, MACHINE),
         "Agents": _rows(checks, agents),
         "How far readers lag": lags,
-        "Copies of the store's data": [_view_row(each) for each in measure_views(page.app)],
+        "Copies of the store's data": [_view_row(lag) for lag in measure_views(page.app)],
         "Servers": servers,
     }
-    rows = [*_describe_services(health), *(each for group in groups.values() for each in group)]
-    problems = sorted((each for each in rows if each.level in {"error", "warning"}), key=lambda each: each.level)
+    rows = [*_describe_services(health), *(row for group in groups.values() for row in group)]
+    problems = sorted((row for row in rows if row.level in {"error", "warning"}), key=lambda row: row.level)
+    checked_ms = 0
+    if report.checked_ms:
+        age_ms = int(time() * 1000) - report.checked_ms
+        checked_ms = page.now_ms - age_ms  # relative to the page's time, which was taken before the checks ran
     values = {
         "status": health.status,
         "problems": problems,
-        "passed": sum(each.level == "ok" for each in rows),
+        "passed": sum(row.level == "ok" for row in rows),
         "count": len(rows),
         "groups": groups,
-        "checked_ms": report.checked_ms and page.now_ms - (int(time() * 1000) - report.checked_ms),  # by the same clock
+        "checked_ms": checked_ms,
     }
     return PageContent("health.html", "Health", values, needs_store=False)
 
@@ -101,12 +105,12 @@ def _describe_services(health: Health) -> list[HealthRow]:
 
 
 def _rows(checks: dict[str, InstallationCheck], names: Iterable[str]) -> list[HealthRow]:
-    found = (checks[name] for name in names if name in checks)
+    selected = (checks[name] for name in names if name in checks)
     return [
         HealthRow(
-            each.level, begin_sentence(each.name), begin_sentence(each.message), begin_sentence(each.why), each.fix
+            check.level, begin_sentence(check.name), begin_sentence(check.message), begin_sentence(check.why), check.fix
         )
-        for each in found
+        for check in selected
     ]
 
 
@@ -116,15 +120,17 @@ async def _read_lags(page: PageRequest) -> list[HealthRow]:
         replies = await page.read_each("event.lag")
     except ClaudeBenchError:
         return [HealthRow("", "Readers", "Unknown")]
-    worst: dict[str, tuple[GroupLag, str]] = {}
+    lags_by_group: dict[str, dict[str, GroupLag]] = {}
     for workspace, reply in replies.items():
-        for each in reply.groups:
-            if each.group not in worst or each.behind_ms > worst[each.group][0].behind_ms:
-                worst[each.group] = each, workspace
-    return [_lag_row(*each) for each in worst.values()]
+        for lag in reply.groups:
+            lags_by_group.setdefault(lag.group, {})[workspace] = lag
+    return [_worst_lag_row(lags) for lags in lags_by_group.values()]
 
 
-def _lag_row(lag: GroupLag, workspace: str) -> HealthRow:
+def _worst_lag_row(lags: dict[str, GroupLag]) -> HealthRow:
+    """Return the row for the largest of a consumer group's lags, which are given by workspace."""
+    workspace = max(lags, key=lambda name: lags[name].behind_ms)
+    lag = lags[workspace]
     if lag.dead_letters:
         fix = f"claudebench event dead list {lag.group} --workspace {workspace}"
         message = f"{lag.dead_letters:,} events could not be delivered"
@@ -136,7 +142,8 @@ def _lag_row(lag: GroupLag, workspace: str) -> HealthRow:
 
 def _view_row(lag: ViewLag) -> HealthRow:
     view = lag.view
-    level, why = ("warning", lag.advice) if lag.is_late else ("ok", "")
+    level = "warning" if lag.is_late else "ok"
+    why = lag.advice if lag.is_late else ""
     age = f"{lag.lag_s:.1f} s behind" if lag.lag_s >= SHOWN_FROM_S else "Up to date"
     return HealthRow(level, begin_sentence(view.content), f"{age}; up to {view.bound_s:g} s is normal", why)
 
@@ -147,7 +154,7 @@ async def _read_servers(page: PageRequest) -> list[HealthRow]:
     except ClaudeBenchError:
         return [HealthRow("", "Servers", "Unknown")]
     servers = page.app.services[Servers]
-    rows = [HealthRow("ok", _host(each.url), f"{each.memory_usage:.0f} MB of memory") for each in fleet.servers]
+    rows = [HealthRow("ok", _host(server.url), f"{server.memory_usage:.0f} MB of memory") for server in fleet.servers]
     for name in fleet.missing:
         host = _host(servers.known[name].url) if name in servers.known else name
         if name == servers.name:  # under load it can be late for itself

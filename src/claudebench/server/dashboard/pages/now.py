@@ -1,4 +1,4 @@
-"""The first page: what needs a person, who works on what, and numbers."""
+"""The first page: what needs the user, who works on what, and numbers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from claudebench.server.dashboard.agent_rows import AgentRow
     from claudebench.server.dashboard.attention import Attention
@@ -48,13 +48,14 @@ async def read_now(page: PageRequest) -> PageContent:
         page.read_all("usage.list", by=["agent", "day"], days=USAGE_DAYS),
     )
     pending = Pending(
-        sum(each.pending for each in backlogs.values()), max((each.waiting_ms for each in backlogs.values()), default=0)
+        sum(backlog.pending for backlog in backlogs.values()),
+        max((backlog.waiting_ms for backlog in backlogs.values()), default=0),
     )
-    is_new = not (
-        page.identity.is_guest  # the first steps are those of the owner, and describe the machine
-        or any(each.in_progress or each.completed or each.failed or each.cancelled for each in backlogs.values())
-        or await _had_agents(page)
+    has_worked = any(
+        backlog.in_progress or backlog.completed or backlog.failed or backlog.cancelled for backlog in backlogs.values()
     )
+    # A new installation shows the first steps. Guests never see them, because they describe the owner's machine.
+    is_new = not (page.identity.is_guest or has_worked or await _had_agents(page))
     days = [str(date.fromisoformat(usage.today) - timedelta(ago)) for ago in reversed(range(USAGE_DAYS))]
     values = {
         "is_new": is_new,
@@ -65,12 +66,12 @@ async def read_now(page: PageRequest) -> PageContent:
         "workers": workers,
         "usage": usage,
         "days": days,
-        "fill_days": lambda rows: [next((r for r in rows if r.group["day"] == day), UsageRow.empty()) for day in days],
+        "fill_days": lambda rows: [_find_usage(rows, day) for day in days],
         "programs": PROGRAMS,
         "health": health,
         "pending": pending,
         "activity": activity,
-        "lanes": {(each.workspace, each.instance_id): each.spans for each in timeline.lanes},
+        "lanes": {(lane.workspace, lane.instance_id): lane.spans for lane in timeline.lanes},
         "lanes_begin_ms": page.now_ms - TIMELINE_MS,
         "total": total,
         "summarise": summarise,
@@ -81,72 +82,104 @@ async def read_now(page: PageRequest) -> PageContent:
     return PageContent("now.html", "Now", values)
 
 
+def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
+    """Return the row of a day, or an empty row if nothing was used on it."""
+    return next((row for row in rows if row.group["day"] == day), UsageRow.empty())
+
+
 async def _had_agents(page: PageRequest) -> bool:
     """Return whether the logs contain, or have contained, a registered agent."""
-    found = await page.read_each("event.search", types=["instance.registered"], limit=1)
-    return any(each.events or each.has_more or each.trimmed for each in found.values())
+    replies = await page.read_each("event.search", types=["instance.registered"], limit=1)
+    return any(reply.events or reply.has_more or reply.trimmed for reply in replies.values())
 
 
 def _find_agents() -> list[str]:
-    return [PROGRAMS.get(each.name, each.name) for each in AGENTS.values() if each.is_installed(Path.home())]
+    return [PROGRAMS.get(agent.name, agent.name) for agent in AGENTS.values() if agent.is_installed(Path.home())]
 
 
 def total(series: Sequence[int | None]) -> int | None:
     """Return the sum of a series, or None if a value is unknown: the sum would be too small."""
-    known = [each for each in series if each is not None]
+    known = [value for value in series if value is not None]
     return sum(known) if len(known) == len(series) else None
 
 
 def summarise(attention: Attention, *, is_past: bool = False) -> str:
-    """Return what needs a person as one sentence. With `is_past`, it continues "At 14:31, "."""
-    is_, are = ("was", "were") if is_past else ("is", "are")
-    asking = len({(each.workspace, each.instance_id) for each in attention.questions}) + len(attention.asking_agents)
-    parts = [f"{_halted(attention)} {are} halted"] if attention.halts else []
-    at_budget = sum(each.question.kind == "budget" for each in attention.problems.asking)
-    parts += [f"a budget {is_} used up"] if attention.budgets or at_budget else []
-    parts += [f"a loss {is_} not yet accepted"] if attention.problems.loss else []
-    if destroyed := len(attention.problems.destroyed):
-        parts.append(f"{count_noun(destroyed, 'call')} destroyed uncommitted work")
-    if asking:
-        verb = "waited" if is_past else "waits" if asking == 1 else "wait"
-        parts.append(f"{count_noun(asking, 'agent')} {verb} for your answer")
-    if asked := len(attention.problems.asking) - at_budget:
-        parts.append(f"{count_noun(asked, 'task')} {'had' if is_past else 'has' if asked == 1 else 'have'} a question")
+    """Return what needs the user as one sentence. With `is_past`, it continues "At 14:31, "."""
+    clauses = [*_describe_waiting(attention, is_past=is_past), *_describe_failures(attention, is_past=is_past)]
+    text = join_names(clauses) or ("nothing needed you" if is_past else "nothing needs you")
+    first_letter = text[0].lower() if is_past else text[0].upper()
+    return first_letter + text[1:]
+
+
+def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
+    """Yield a clause for each kind of item that waits for the user's decision."""
+    problems = attention.problems
+    if attention.halts:
+        yield f"{_halted(attention)} {'were' if is_past else 'are'} halted"
+    at_budget = sum(task.question.kind == "budget" for task in problems.asking)
+    if attention.budgets or at_budget:
+        yield f"a budget {_to_be(1, is_past=is_past)} used up"
+    if problems.loss:
+        yield f"a loss {_to_be(1, is_past=is_past)} not yet accepted"
+    if problems.destroyed:
+        yield f"{count_noun(len(problems.destroyed), 'call')} destroyed uncommitted work"
+    awaiting_approval = {(question.workspace, question.instance_id) for question in attention.questions}
+    if asking_agents := len(awaiting_approval) + len(attention.asking_agents):
+        waits = "waits" if asking_agents == 1 else "wait"
+        yield f"{count_noun(asking_agents, 'agent')} {'waited' if is_past else waits} for your answer"
+    if asking_tasks := len(problems.asking) - at_budget:
+        has = "has" if asking_tasks == 1 else "have"
+        yield f"{count_noun(asking_tasks, 'task')} {'had' if is_past else has} a question"
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):
-        parts.append(f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files")
-    if circuits := len(attention.problems.circuits):
-        parts.append(f"{count_noun(circuits, 'circuit')} {is_ if circuits == 1 else are} open")
-    if pauses := len(attention.problems.pauses):
-        parts.append(f"{count_noun(pauses, 'worker')} {is_ if pauses == 1 else are} paused")
-    if tasks := attention.problems.tasks:
+        yield f"{blocked} agents {'waited' if is_past else 'wait'} for each other's files"
+
+
+def _describe_failures(attention: Attention, *, is_past: bool) -> Iterator[str]:
+    """Yield a clause for each kind of failure, such as "2 workers are paused"."""
+    problems = attention.problems
+    if circuits := len(problems.circuits):
+        yield f"{count_noun(circuits, 'circuit')} {_to_be(circuits, is_past=is_past)} open"
+    if pauses := len(problems.pauses):
+        yield f"{count_noun(pauses, 'worker')} {_to_be(pauses, is_past=is_past)} paused"
+    if tasks := problems.tasks:
         window = "hour" if tasks[-1].age_ms <= HOUR_MS else "day"
-        more = "+" if max(Counter(each.workspace for each in tasks).values()) == FAILED_MAX else ""
-        parts.append(f"{len(tasks)}{more} task{'' if len(tasks) == 1 else 's'} failed in the last {window}")
+        by_workspace = Counter(task.workspace for task in tasks)
+        more = "+" if max(by_workspace.values()) == FAILED_MAX else ""
+        yield f"{len(tasks)}{more} task{'' if len(tasks) == 1 else 's'} failed in the last {window}"
     if silent := len(attention.silent_agents):
-        parts.append(f"{count_noun(silent, 'agent')} {is_ if silent == 1 else are} silent")
-    if dead_letters := sum(each.dead_letters for each in attention.problems.deliveries):
-        parts.append(f"{count_noun(dead_letters, 'event')} could not be delivered")
-    text = join_names(parts) or ("nothing needed you" if is_past else "nothing needs you")
-    return text[0].lower() + text[1:] if is_past else text[0].upper() + text[1:]
+        yield f"{count_noun(silent, 'agent')} {_to_be(silent, is_past=is_past)} silent"
+    if dead_letters := sum(group.dead_letters for group in problems.deliveries):
+        yield f"{count_noun(dead_letters, 'event')} could not be delivered"
+
+
+def _to_be(count: int, *, is_past: bool = False) -> str:
+    """Return the form of the verb "to be" for a number of things."""
+    if is_past:
+        return "was" if count == 1 else "were"
+    return "is" if count == 1 else "are"
 
 
 def _halted(attention: Attention) -> str:
     """Return whose agents are halted. A halt of all agents includes the others."""
-    first = min(attention.halts, key=lambda each: each.workspace)
+    first = min(attention.halts, key=lambda halt: halt.workspace)
     several = first.workspace and len(attention.halts) > 1
     return f"The agents of {len(attention.halts)} repositories" if several else halted_agents(first)
 
 
 def describe_work(rows: Sequence[AgentRow]) -> str:
     """Return how many of the running agents work, as a sentence. People do not count."""
-    agents = [each for each in rows if not each.is_person]
+    agents = [row for row in rows if not row.is_person]
     if not agents:
         return "No agent is running"
     working = sum(
-        each.session.state == "working" and not (each.question or each.asks or each.is_silent) for each in agents
+        agent.session.state == "working" and not (agent.question or agent.asks or agent.is_silent) for agent in agents
     )
-    of_all = "" if working == len(agents) else f"{working} of "
-    text = f"{of_all}{count_noun(len(agents), 'agent')} {'is' if working == 1 else 'are'} working"
-    unguarded = sum(not each.session.guarded for each in agents)
-    more = f", and {unguarded} {'is' if unguarded == 1 else 'are'} not guarded" if unguarded else ""
-    return f"{text if working else 'No agent is working'}{more}"
+    if not working:
+        text = "No agent is working"
+    elif working == len(agents):
+        text = f"{count_noun(working, 'agent')} {_to_be(working)} working"
+    else:
+        text = f"{working} of {count_noun(len(agents), 'agent')} {_to_be(working)} working"
+    if unguarded := sum(not agent.session.guarded for agent in agents):
+        text += f", and {unguarded} {_to_be(unguarded)} not guarded"
+    return text

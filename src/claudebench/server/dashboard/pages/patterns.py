@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pattern_figures import PatternFigures, StrategyFigures
 
+# The diagram of a strategy has three columns and three rows of boxes. Sizes are in SVG units.
 NODES = 3
 NAME_MAX = 11
 BOX_WIDTH = 76
@@ -33,6 +34,7 @@ LEFT = 1
 MIDDLE = 122
 RIGHT = 243
 TOPS = (1, 52, 103)
+# The plot area of the charts.
 WIDTH = 320
 TOP = 8.5
 BOTTOM = 84.5
@@ -116,7 +118,7 @@ COMPONENTS = {
         (
             Fact("Urgent tasks first", ("Not always", "Always", "Not always"), (1,)),
             Fact("Even load", ("Yes", "No", "Yes"), (0, 2)),
-            Fact("The leader is killed", ("No task starts for some seconds", "No effect", "Workers go on"), (1, 2)),
+            Fact("The leader is killed", ("No task starts for some seconds", "No effect", "Workers continue"), (1, 2)),
             Fact("Choose it when", ("Work must be spread evenly", "You are not sure", "Spread it, but never wait")),
         ),
     ),
@@ -144,14 +146,16 @@ PUBLISHED_MS = ((8, 25, 50), (15, 60, 120), (12, 45, 90))
 
 
 def draw_map(facts: ComponentFacts, column: int, nodes: Sequence[str]) -> Markup:
-    """Return how a strategy works with these servers or agents. If there are few, the others are drawn faintly."""
-    names = [each if len(each) <= NAME_MAX else f"{each[: NAME_MAX - 1]}…" for each in nodes[:NODES]]
+    """Return a strategy's diagram with these servers or workers. Faint placeholders fill the unused boxes."""
+    names = [node if len(node) <= NAME_MAX else f"{node[: NAME_MAX - 1]}…" for node in nodes[:NODES]]
     if len(nodes) > NODES:
         names[-1] = f"{len(nodes) - NODES + 1} more"
     drawn = Markup().join(_edges(facts, column))
-    for at, top in enumerate(TOPS):
-        is_real = at < len(names)
-        drawn += _box(RIGHT, top, names[at] if is_real else "one more", "" if is_real else "ghost")
+    for index, top in enumerate(TOPS):
+        if index < len(names):
+            drawn += _box(RIGHT, top, names[index])
+        else:
+            drawn += _box(RIGHT, top, "one more", "ghost")
     label = f"{facts.summaries[column]} Here: {', '.join(names)}"
     return Markup('<svg class="map" viewBox="0 0 320 132" role="img" aria-label="{}">{}</svg>').format(label, drawn)
 
@@ -159,18 +163,18 @@ def draw_map(facts: ComponentFacts, column: int, nodes: Sequence[str]) -> Markup
 def _edges(facts: ComponentFacts, column: int) -> list[Markup]:
     """Return the left side of a picture. Dashed lines are suggestions, replacements, and events that can get lost."""
     first, center, last = TOPS
-    if column == 0:
+    if PATTERNS[column] == "centralized":
         to_center = Markup('<path d="M{} {}H{}"/>').format(LEFT + BOX_WIDTH, center + BOX_HEIGHT / 2, MIDDLE)
         edges = [to_center, *(_edge(MIDDLE, center, top) for top in TOPS)]
         return [*edges, _box(LEFT, center, facts.source), _box(MIDDLE, center, facts.center, "main")]
-    if column == 1:
+    if PATTERNS[column] == "distributed":
         style = "dash" if facts.source == "log" else ""
         return [*(_edge(LEFT, center, top, style) for top in TOPS), _box(LEFT, center, facts.source)]
     if facts.center == "leader":
         edges = [_edge(LEFT, last, top) for top in TOPS] + [_edge(LEFT, first, top, "dash") for top in TOPS]
         return [*edges, _box(LEFT, first, facts.center), _box(LEFT, last, facts.source)]
     edges = [_edge(LEFT, top, top) for top in TOPS] + [_edge(LEFT, top, below, "dash") for top, below in pairwise(TOPS)]
-    return [*edges, *(_box(LEFT, top, f"{facts.source} part {at}") for at, top in enumerate(TOPS, 1))]
+    return [*edges, *(_box(LEFT, top, f"{facts.source} part {number}") for number, top in enumerate(TOPS, 1))]
 
 
 def _box(left: int, top: int, name: str, css_class: str = "") -> Markup:
@@ -198,10 +202,10 @@ def round_up(value: float) -> float:
 
 
 def draw_series(values: Sequence[float], highest: float, seconds: float, killed_s: float | None) -> Markup:
-    """Return the operations of each second. `highest` is the end of the scale."""
+    """Return a line chart of the operations in each second. `highest` is the end of the scale."""
     step = WIDTH / max(len(values) - 1, 1)
     points = " ".join(
-        f"{at * step:.1f} {BOTTOM - (BOTTOM - TOP) * value / highest:.1f}" for at, value in enumerate(values)
+        f"{index * step:.1f} {BOTTOM - (BOTTOM - TOP) * value / highest:.1f}" for index, value in enumerate(values)
     )
     killed = Markup()
     if killed_s is not None:
@@ -218,13 +222,14 @@ def draw_series(values: Sequence[float], highest: float, seconds: float, killed_
 
 
 def draw_latency(measured: Sequence[float], published: Sequence[float], highest: float) -> Markup:
-    """Return p50, p95 and p99 in milliseconds: the measured ones, and below them those of the assessment."""
-    x, claim = ([WIDTH * value / highest for value in values] for values in (measured, published))
+    """Return a chart of p50, p95 and p99 in milliseconds: the measured values above the published ones."""
+    measured_x = [WIDTH * value / highest for value in measured]
+    published_x = [WIDTH * value / highest for value in published]
     dots = Markup().join(
-        Markup('<circle class="{}" cx="{:.1f}" cy="12" r="4"/>').format(name, at)
-        for name, at in zip(("p50", "p95", "p99"), x, strict=True)
+        Markup('<circle class="{}" cx="{:.1f}" cy="12" r="4"/>').format(name, x)
+        for name, x in zip(("p50", "p95", "p99"), measured_x, strict=True)
     )
-    ticks = "".join(f"M{at:.1f} 26v8" for at in claim)
+    ticks = "".join(f"M{x:.1f} 26v8" for x in published_x)
     names = "half within {:g}, 95 % within {:g}, 99 % within {:g} milliseconds"
     return Markup(
         '<svg class="range" viewBox="0 0 320 56" role="img" aria-label="Measured: {}. Published: {}.">'
@@ -236,11 +241,11 @@ def draw_latency(measured: Sequence[float], published: Sequence[float], highest:
         names.format(*published),
         highest / 2,
         highest,
-        x[0],
-        x[-1],
+        measured_x[0],
+        measured_x[-1],
         dots,
-        claim[0],
-        claim[-1],
+        published_x[0],
+        published_x[-1],
         ticks,
     )
 
@@ -266,23 +271,23 @@ async def read_patterns(page: PageRequest) -> PageContent:
     if component not in COMPONENTS:
         raise NotFound(f"There is no component {component[:40]!r}.")
     facts = COMPONENTS[component]
-    shown, nodes, own = await asyncio.gather(
+    replies, nodes, local_figures = await asyncio.gather(
         page.read_each("pattern.get", component=component),
         _read_workers(page) if component == "scheduler" else _read_servers(page),
         asyncio.to_thread(load_figures, page.app.settings.data_dir),
     )
-    statuses: dict[str, ComponentStatus] = {name: each.components[0] for name, each in shown.items()}
-    figures = own or await asyncio.to_thread(load_figures, SHIPPED_DIR)
+    statuses: dict[str, ComponentStatus] = {name: reply.components[0] for name, reply in replies.items()}
+    figures = local_figures or await asyncio.to_thread(load_figures, SHIPPED_DIR)
     measured = _find_measured(figures, component)
     values = {
         "component": component,
         "components": COMPONENTS,
         "facts": facts,
-        "columns": [read_column(at, facts.summaries[at], statuses) for at in range(len(PATTERNS))],
+        "columns": [read_column(index, facts.summaries[index], statuses) for index in range(len(PATTERNS))],
         "statuses": statuses,
-        "maps": [draw_map(facts, at, nodes) for at in range(len(PATTERNS))],
+        "maps": [draw_map(facts, index, nodes) for index in range(len(PATTERNS))],
         "figures": figures if measured else None,
-        "is_shipped": not own,
+        "is_shipped": not local_figures,
         "series": _draw_series(figures, measured) if figures else [],
         "latencies": _draw_latencies(measured),
         "rows": _measured_rows(measured),
@@ -292,72 +297,86 @@ async def read_patterns(page: PageRequest) -> PageContent:
 
 async def _read_workers(page: PageRequest) -> list[str]:
     """Return the names of the programs to which a leader can assign tasks."""
-    return [each.session.instance_id for each in await read_workers(page)] or ["worker"]
+    return [worker.session.instance_id for worker in await read_workers(page)] or ["worker"]
 
 
 async def _read_servers(page: PageRequest) -> list[str]:
     """Return a name for each server that others can reach."""
-    found = await page.read("fleet.get")
-    count = sum(each.status != "unreachable" for each in found.servers)
+    fleet = await page.read("fleet.get")
+    count = sum(server.status != "unreachable" for server in fleet.servers)
     return [f"server {number}" for number in range(1, max(count, 1) + 1)]
 
 
-def read_column(at: int, summary: str, statuses: dict[str, ComponentStatus]) -> Column:
-    strategy = PATTERNS[at]
-    switching = [name for name, each in statuses.items() if _destination(each) == strategy]
-    in_force = [name for name, each in statuses.items() if each.phase == "steady" and each.strategy == strategy]
+def read_column(index: int, summary: str, statuses: dict[str, ComponentStatus]) -> Column:
+    """Return the column heading of the strategy `PATTERNS[index]`. `statuses` has each workspace's status."""
+    strategy = PATTERNS[index]
+    switching = [name for name, status in statuses.items() if _destination(status) == strategy]
+    in_force = [name for name, status in statuses.items() if status.phase == "steady" and status.strategy == strategy]
     names = switching or in_force
-    state = "Switching to it" if switching else "In force" if in_force else ""
+    state = ""
+    if switching:
+        state = "Switching to it"
+    elif in_force:
+        state = "In force"
     if len(names) < len(statuses) and names:
         others = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
         state += f" in {', '.join(map(without_hash, names[:NAMES_SHOWN]))}{others}"
-    return Column("ABC"[at], NAMES[at], strategy, summary, state, bool(switching))
+    return Column("ABC"[index], NAMES[index], strategy, summary, state, bool(switching))
 
 
 def _destination(status: ComponentStatus) -> object:
     """Return the strategy that will be in force after a switchover, or '' if none is running."""
-    return "" if status.phase == "steady" else status.former if status.phase == "rolling_back" else status.target
+    if status.phase == "steady":
+        return ""
+    return status.former if status.phase == "rolling_back" else status.target
 
 
 def _find_measured(figures: PatternFigures | None, component: str) -> list[StrategyFigures]:
     """Return the figures of A, B and C, or nothing if one is missing: then there is nothing to compare."""
-    found = figures.components.get(component, {}) if figures else {}
-    return [found[each] for each in PATTERNS] if len(found) == len(PATTERNS) else []
+    by_pattern = figures.components.get(component, {}) if figures else {}
+    return [by_pattern[pattern] for pattern in PATTERNS] if len(by_pattern) == len(PATTERNS) else []
 
 
 def _draw_series(figures: PatternFigures, measured: Sequence[StrategyFigures]) -> list[Markup]:
-    if not measured or not all(each.per_second for each in measured):
+    if not measured or not all(strategy.per_second for strategy in measured):
         return []
-    highest = round_up(max(max(each.per_second) for each in measured))
-    return [draw_series(each.per_second, highest, figures.seconds, figures.server_killed_s) for each in measured]
+    highest = round_up(max(max(strategy.per_second) for strategy in measured))
+    return [
+        draw_series(strategy.per_second, highest, figures.seconds, figures.server_killed_s) for strategy in measured
+    ]
 
 
 def _draw_latencies(measured: Sequence[StrategyFigures]) -> list[Markup]:
-    latencies = [each.latency_ms for each in measured if each.latency_ms]
+    latencies = [strategy.latency_ms for strategy in measured if strategy.latency_ms]
     if len(latencies) < len(PATTERNS):
         return []
-    highest = round_up(max(each[-1] for each in (*latencies, *PUBLISHED_MS)))
-    return [draw_latency(each, claim, highest) for each, claim in zip(latencies, PUBLISHED_MS, strict=True)]
+    highest = round_up(max(p99 for _, _, p99 in (*latencies, *PUBLISHED_MS)))
+    return [
+        draw_latency(latency, published, highest) for latency, published in zip(latencies, PUBLISHED_MS, strict=True)
+    ]
 
 
 def _measured_rows(measured: Sequence[StrategyFigures]) -> list[Fact]:
     """Return a row for each figure that was measured for all strategies. The lowest ones are the best."""
     rows = []
-    latencies = [each.latency_ms for each in measured if each.latency_ms]
+    latencies = [strategy.latency_ms for strategy in measured if strategy.latency_ms]
     if len(latencies) == len(PATTERNS):
-        texts = [f"{', '.join(map(_round, each))} ms" for each in latencies]
-        rows.append(Fact("p50, p95, p99", texts, _lowest([each[-1] for each in latencies])))
+        texts = [f"{', '.join(map(_round, percentiles))} ms" for percentiles in latencies]
+        rows.append(Fact("p50, p95, p99", texts, _lowest([p99 for _, _, p99 in latencies])))
     for name, field, form in FIGURES:
-        values = [getattr(each, field) for each in measured]
+        values = [getattr(strategy, field) for strategy in measured]
         if values and None not in values:
             rows.append(Fact(name, [form.format(value) for value in values], _lowest(values)))
     return rows
 
 
 def _round(milliseconds: float) -> str:
-    return f"{float(f'{milliseconds:.3g}'):,g}"
+    """Return a number with three significant digits and thousands separators."""
+    rounded = float(f"{milliseconds:.3g}")
+    return f"{rounded:,g}"
 
 
 def _lowest(values: Sequence[float]) -> Sequence[int]:
-    best = [at for at, value in enumerate(values) if value == min(values)]
+    """Return the indexes of the lowest values, or none if all values are equal."""
+    best = [index for index, value in enumerate(values) if value == min(values)]
     return best if len(best) < len(values) else ()

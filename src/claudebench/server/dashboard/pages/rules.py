@@ -51,29 +51,35 @@ async def read_rules(page: PageRequest) -> PageContent:
 
 
 async def _find_folder(page: PageRequest, workspace: str) -> str | None:
-    """Return the directory of the last call of the owner's agents. No repository's file applies to those of members."""
+    """Return the directory of the last tool call by the owner's agents.
+
+    Return None for a member, because no repository's rules file applies to a member's agents.
+    """
     if page.identity.member:
         return None
-    found = await page.read("event.search", workspace, types=["hook.decided"], limit=20)
-    return next((each.data["cwd"] for each in found.events if each.member in {"", OWNER}), None) or None
+    reply = await page.read("event.search", workspace, types=["hook.decided"], limit=20)
+    return next((event.data["cwd"] for event in reply.events if event.member in {"", OWNER}), None) or None
 
 
 async def _read_stopped(page: PageRequest, names: list[str]) -> tuple[dict[str, list[EventRow]], bool]:
     """Return the denied and asked calls of a day by rule, the newest first, and whether there can be more."""
     after = dict.fromkeys(names, f"{page.now_ms - DAY_MS}-0")
-    filters = ({"types": ["hook.decided"], "text": [f'":"{each}"']} for each in DECISIONS)  # also finds `wouldBe`
-    logs = await asyncio.gather(*(read_log(page, names, each, CALLS_MAX, after=after) for each in filters))
-    found = {(name, event.id): event for log in logs for name, event in log.events}
+    # This text matches the fields `decision` and `wouldBe`.
+    searches = ({"types": ["hook.decided"], "text": [f'":"{decision}"']} for decision in DECISIONS)
+    logs = await asyncio.gather(*(read_log(page, names, filters, CALLS_MAX, after=after) for filters in searches))
+    unique = {(logged.workspace, logged.event.id): logged for log in logs for logged in log.events}
     stopped = defaultdict(list)
     catalogue = page.app.services[EventLog].catalogue
-    for (name, _), event in sorted(found.items(), key=lambda each: each[1].time, reverse=True):
+    for name, event in sorted(unique.values(), key=lambda logged: logged.event.time, reverse=True):
         if (event.data.get("wouldBe") or event.data["decision"]) in DECISIONS:
             stopped[event.data["ruleId"]].append(EventRow(name, event, describe_event(event, catalogue, "")))
     return stopped, any(log.searched_to for log in logs)
 
 
 async def _decide(page: PageRequest, command: str, folder: str | None, effective: EffectiveRules) -> Decision:
-    cwd, root = (folder, effective.root) if folder else (SOME_REPOSITORY, SOME_REPOSITORY)
+    """Return the guard's decision on a shell command, without running the command."""
+    cwd = folder or SOME_REPOSITORY
+    root = effective.root if folder else SOME_REPOSITORY
     call = ToolCall("Bash", {"command": command}, cwd=cwd, root=root)
     decision = page.app.services[GuardProcess].decide(call, effective.rules)
     return decision if isinstance(decision, Decision) else await decision

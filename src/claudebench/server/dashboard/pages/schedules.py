@@ -3,22 +3,32 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.server.dashboard.page import PageContent
 
 if TYPE_CHECKING:
+    from claudebench.domains.schedules.model import Schedule
     from claudebench.server.dashboard.page import PageRequest
 
 ROWS_MAX = 200
 
 
+class SchedulePageRow(NamedTuple):
+    """An entry of `schedule.list`. `next_ms` is the time of its next run, or 0 while it is paused."""
+
+    next_ms: int
+    workspace: str
+    schedule: Schedule
+
+
 async def read_schedules(page: PageRequest) -> PageContent:
     """Return the page `/schedules`: the next one to run first, and paused ones last."""
-    rows = [
-        (int(datetime.fromisoformat(each.next_run).timestamp() * 1000) if each.next_run else 0, workspace, each)
-        for workspace, reply in (await page.read_each("schedule.list")).items()
-        for each in reply.schedules
-    ]
-    rows.sort(key=lambda row: (not row[0], row[0], row[1], row[2].name))
+    replies = await page.read_each("schedule.list")
+    rows = []
+    for workspace, reply in replies.items():
+        for schedule in reply.schedules:
+            next_ms = int(datetime.fromisoformat(schedule.next_run).timestamp() * 1000) if schedule.next_run else 0
+            rows.append(SchedulePageRow(next_ms, workspace, schedule))
+    rows.sort(key=lambda row: (not row.next_ms, row.next_ms, row.workspace, row.schedule.name))
     return PageContent("schedules.html", "Schedules", {"rows": rows, "shown": ROWS_MAX})

@@ -80,15 +80,19 @@ AXIS_MIN_MS = 60_000
 
 
 class TaskRow(NamedTuple):
+    """A task with its workspace, as the pages show it."""
+
     workspace: str
     task: Task
 
     @property
     def state(self) -> str:
         """The key of its state in `STATES`."""
-        if self.task.status == "pending":
-            return "reserved" if self.task.assigned_to else "blocked" if self.task.waits_for else "pending"
-        return self.task.status
+        if self.task.status != "pending":
+            return self.task.status
+        if self.task.assigned_to:
+            return "reserved"
+        return "blocked" if self.task.waits_for else "pending"
 
     @property
     def state_name(self) -> str:
@@ -106,7 +110,7 @@ class TaskRow(NamedTuple):
 
 @dataclass(slots=True)
 class Attempt:
-    """A time in which an agent worked on the task, or somebody without an id: ''. `end_ms` is 0 while it lasts."""
+    """A period in which an agent held the task. `agent` is '' if it had no id, and `end_ms` is 0 while it lasts."""
 
     agent: str
     begin_ms: int
@@ -153,7 +157,9 @@ def read_attempts(events: Sequence[Event]) -> list[Attempt]:
 def read_path(events: Sequence[Event]) -> TaskPath:
     """Return the path of a task through its states."""
     types = [event.type for event in events]
-    last_start = max((at for at, type_ in enumerate(types) if type_ in {"task.created", "task.reopened"}), default=0)
+    last_start = max(
+        (index for index, type_ in enumerate(types) if type_ in {"task.created", "task.reopened"}), default=0
+    )
     types = types[last_start:]
     return TaskPath(types.count("task.claimed"), types.count("task.released"), types.count("task.assigned"))
 
@@ -168,10 +174,12 @@ def describe_events(events: Sequence[Event]) -> Iterator[HistoryLine]:
 
 
 def _actor(event: Event) -> str:
+    """Return who caused an event, as the subject of a sentence."""
     return event.actor or event.member or ("The operator" if event.role == "operator" else "Somebody")
 
 
 def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
+    """Return the agent, text and detail of the history line for an event that ends an attempt."""
     agent = data.get("from") or data.get("assignedTo") or _actor(event)
     error = describe_value(data["error"]) if "error" in data else ""
     if event.type == "task.cancelled":
@@ -191,6 +199,7 @@ def _describe_other(event: Event, _: dict[str, Any]) -> tuple[str, str, str]:
     return _actor(event), event.type.removeprefix("task.").replace("_", " "), ""
 
 
+# By event type: a function that returns the `agent`, `text` and `detail` of a `HistoryLine`.
 DESCRIBE: dict[str, Callable[[Event, dict[str, Any]], tuple[str, str, str]]] = {
     "task.created": lambda event, _: (_actor(event), "created the task", ""),
     "task.claimed": lambda event, data: (data["assignedTo"] or _actor(event), "claimed the task", ""),
@@ -223,14 +232,15 @@ async def read_task(page: PageRequest) -> PageContent:
     Raises:
         NotFound: there is no such task.
     """
-    _, _, workspace, id_, *rest = [*page.path.split("/"), ""]
-    if rest != [""] or not is_workspace(workspace):
-        raise NotFound(f"there is no page at {page.path[:100]}")
-    task = await _read_task(page, workspace, id_)
+    match page.path.split("/")[2:]:
+        case [workspace, id_] if is_workspace(workspace):
+            task = await _read_task(page, workspace, id_)
+        case _:
+            raise NotFound(f"there is no page at {page.path[:100]}")
     events, output = await asyncio.gather(_read_events(page, workspace, task), _read_output(page, workspace, task))
     all_attempts = read_attempts(events)
     attempts = all_attempts[-ATTEMPTS_SHOWN:]
-    agents = list(dict.fromkeys(each.agent for each in reversed(attempts) if each.agent))[:SESSIONS_READ]
+    agents = list(dict.fromkeys(attempt.agent for attempt in reversed(attempts) if attempt.agent))[:SESSIONS_READ]
     sessions = await _read_sessions(page, workspace, agents)
     holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
     is_open = task.status in {"pending", "in_progress"}
@@ -283,10 +293,10 @@ async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Ev
     }
     before = ""
     for _ in range(SEARCHES_MAX):
-        found = await page.read("event.search", workspace, before=before, **search)
-        events += (event for event in found.events if event.type not in LEFT_OUT)
-        before = found.next_before
-        if not found.has_more:
+        reply = await page.read("event.search", workspace, before=before, **search)
+        events += (event for event in reply.events if event.type not in LEFT_OUT)
+        before = reply.next_before
+        if not reply.has_more:
             break
     return events[::-1]
 
@@ -312,8 +322,8 @@ async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str
         with suppress(NotFound):
             return await page.read("session.get", workspace, id=agent)
 
-    found = await asyncio.gather(*map(read, agents))
-    return {agent: details for agent, details in zip(agents, found, strict=True) if details}
+    replies = await asyncio.gather(*map(read, agents))
+    return {agent: details for agent, details in zip(agents, replies, strict=True) if details}
 
 
 def _read_spans(
@@ -321,13 +331,13 @@ def _read_spans(
 ) -> list[list[AttemptSpan]]:
     """Return the spans of each attempt: work, then a failure or the silence of the holder."""
     spans = []
-    for each in attempts:
-        end_ms = each.end_ms or page.now_ms
-        work = AttemptSpan("working", each.begin_ms, end_ms)
-        if each.outcome == "Failed":
+    for attempt in attempts:
+        end_ms = attempt.end_ms or page.now_ms
+        work = AttemptSpan("working", attempt.begin_ms, end_ms)
+        if attempt.outcome == "Failed":
             spans.append([work, AttemptSpan("denied", end_ms, end_ms)])
-        elif not each.end_ms and holder and holder.session.silent and holder.session.seen_ms:
-            seen_ms = max(page.now_ms - holder.session.seen_ms, each.begin_ms)
+        elif not attempt.end_ms and holder and holder.session.silent and holder.session.seen_ms:
+            seen_ms = max(page.now_ms - holder.session.seen_ms, attempt.begin_ms)
             spans.append([work._replace(to_ms=seen_ms), AttemptSpan("silent", seen_ms, end_ms)])
         else:
             spans.append([work])
@@ -336,11 +346,13 @@ def _read_spans(
 
 def _find_files(page: PageRequest, attempts: Sequence[Attempt], sessions: dict[str, SessionDetails]) -> list[str]:
     """Return the files that agents changed while they had the task, newest first."""
-    files = {
-        item.text: page.now_ms - item.ago_ms
-        for each in attempts
-        if each.agent in sessions
-        for item in sessions[each.agent].memory
-        if item.kind == "file" and each.begin_ms <= page.now_ms - item.ago_ms <= (each.end_ms or page.now_ms)
-    }
-    return sorted(files, key=files.__getitem__, reverse=True)
+    changed_ms: dict[str, int] = {}  # by path
+    for attempt in attempts:
+        if attempt.agent not in sessions:
+            continue
+        end_ms = attempt.end_ms or page.now_ms
+        for entry in sessions[attempt.agent].memory:
+            at_ms = page.now_ms - entry.ago_ms
+            if entry.kind == "file" and attempt.begin_ms <= at_ms <= end_ms:
+                changed_ms[entry.text] = at_ms
+    return sorted(changed_ms, key=lambda path: changed_ms[path], reverse=True)

@@ -79,41 +79,44 @@ async def read_group(
     page: PageRequest, counts: Counts, status: str, order: TaskOrder, limit: int, **filters: str
 ) -> TaskGroup:
     """Return the first `limit` tasks with a status of `task.list`. `filters` are further parameters of it."""
+    # Skip the workspaces without such tasks. Blocked and reserved tasks are counted as pending.
     names = [name for name, numbers in counts.items() if numbers.get(status, numbers["pending"])]
     params = {"status": status, "limit": limit, **order.params, **filters}
     read = _search_tasks if filters else _read_tasks
     pages = await asyncio.gather(*(read(page, name, params) for name in names))
-    rows = [TaskRow(name, task) for name, found in zip(names, pages, strict=True) for task in found.tasks]
+    rows = [TaskRow(name, task) for name, reply in zip(names, pages, strict=True) for task in reply.tasks]
     return TaskGroup(
         status,
         sorted(rows, key=order.key, reverse=order.is_reversed)[:limit],
-        sum(found.total_count for found in pages),
-        all(found.total_count_exact for found in pages),
+        sum(reply.total_count for reply in pages),
+        all(reply.total_count_exact for reply in pages),
     )
 
 
 async def _search_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
     """Search all tasks in the SQL record, or the first ones in the store if the record is not up to date."""
-    found: TaskPage | None = await read_record(page, "task.list", workspace, archived=True, **params)
-    return found or await _read_tasks(page, workspace, params)
+    reply: TaskPage | None = await read_record(page, "task.list", workspace, archived=True, **params)
+    return reply or await _read_tasks(page, workspace, params)
 
 
 async def _read_tasks(page: PageRequest, workspace: str, params: dict[str, Any]) -> TaskPage:
     """Return tasks from the store, which reads at most 500 tasks or 1 MiB at a time."""
-    found: TaskPage = await page.read("task.list", workspace, **params)
+    reply: TaskPage = await page.read("task.list", workspace, **params)
     for _ in range(READS_MAX - 1):
-        if not found.has_more or len(found.tasks) >= params["limit"]:
+        if not reply.has_more or len(reply.tasks) >= params["limit"]:
             break
-        more: TaskPage = await page.read("task.list", workspace, cursor=found.next_cursor, **params)
-        found.tasks += more.tasks
-        found.has_more, found.next_cursor = more.has_more, more.next_cursor
-    if not found.total_count_exact:
-        found.total_count, found.total_count_exact = len(found.tasks), not found.has_more
-    return found
+        more: TaskPage = await page.read("task.list", workspace, cursor=reply.next_cursor, **params)
+        reply.tasks += more.tasks
+        reply.has_more = more.has_more
+        reply.next_cursor = more.next_cursor
+    if not reply.total_count_exact:
+        reply.total_count = len(reply.tasks)
+        reply.total_count_exact = not reply.has_more
+    return reply
 
 
 async def read_tasks(page: PageRequest) -> PageContent:
-    """Return the page `/tasks`, or that of one task: `/tasks/WORKSPACE/ID`."""
+    """Return the page `/tasks`, or one task's page: `/tasks/WORKSPACE/ID`."""
     if page.path.count("/") > 1:
         return await read_task(page)
     search = parse_search(page.query.get("q", ""), FIELDS)
@@ -130,7 +133,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
     filters = _read_filters(search)
     orders = {"failed": NEWEST, "completed": NEWEST, "cancelled": NEWEST, "pending": OLDEST if is_oldest else URGENT}
     groups = await asyncio.gather(
-        *(read_group(page, counts, each, orders.get(each, URGENT), limit, **filters) for each in statuses),
+        *(read_group(page, counts, status, orders.get(status, URGENT), limit, **filters) for status in statuses),
     )
     values = {
         "search": search,
@@ -140,9 +143,9 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "is_filtered": bool(filters),
         "is_search": bool(filters or repository),
         "is_known_state": state in {"", *STATUSES, *PENDING_KINDS},
-        "totals": {status: sum(each[status] for each in counts.values()) for status in STATUSES},
+        "totals": {status: sum(numbers[status] for numbers in counts.values()) for status in STATUSES},
         "groups": groups,
-        "usage": {} if is_board else await _read_usage(page, [row for each in groups for row in each.rows]),
+        "usage": {} if is_board else await _read_usage(page, [row for group in groups for row in group.rows]),
         "workspaces": await page.workspaces(),
         "default_workspace": page.app.resolve_workspace("", page.identity),
         "next_rows": min(limit + ROWS_MIN, ROWS_MAX),
@@ -155,11 +158,13 @@ async def read_tasks(page: PageRequest) -> PageContent:
 
 async def _read_usage(page: PageRequest, rows: Sequence[TaskRow]) -> dict[tuple[str, str], UsageRow]:
     """Return the usage of tasks on all their days, by workspace and id."""
-    ids = {name: [row.task.id for row in rows if row.workspace == name] for name in {row.workspace for row in rows}}
-    found = await asyncio.gather(
+    ids: dict[str, list[str]] = {}
+    for workspace, task in rows:
+        ids.setdefault(workspace, []).append(task.id)
+    replies = await asyncio.gather(
         *(page.read("usage.list", name, by=["workspace", "task"], tasks=ids[name]) for name in ids)
     )
-    return {(row.group["workspace"], row.group["task"]): row for each in found for row in each.rows}
+    return {(row.group["workspace"], row.group["task"]): row for reply in replies for row in reply.rows}
 
 
 def _url(page: PageRequest, search: SearchText, **params: object) -> str:

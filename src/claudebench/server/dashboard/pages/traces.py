@@ -29,7 +29,7 @@ MORE_WITHIN_MS = 10_000
 
 
 class StepRow(NamedTuple):
-    """A row of the page. `server` is empty on the first one. `later_us` is the pause before the row."""
+    """A step of a trace as a row. `server` is '' for the trace's first server. `later_us` is the pause before it."""
 
     row: TraceRow
     server: str
@@ -40,17 +40,17 @@ class StepRow(NamedTuple):
 
 
 async def read_traces(page: PageRequest) -> PageContent:
-    """Return the page `/traces`, or that of one trace: `/traces/ID`."""
+    """Return the page `/traces`, or one trace's page: `/traces/ID`."""
     match page.path.split("/")[2:]:
         case [id_] if TRACE_ID.fullmatch(id_):
             return await _read_trace(page, id_)
         case [_, *_]:
             raise NotFound(f"there is no page at {page.path[:100]}")
     about = page.query.get("about", "").strip()[:256]
-    found = await page.read_all("trace.list", about=about, limit=LIST_MAX)
+    reply = await page.read_all("trace.list", about=about, limit=LIST_MAX)
     values = {
         "about": about,
-        "found": found,
+        "traces": reply.traces,
         "describe": describe_summary,
         "describe_slowest": describe_slowest,
         "has_failed": is_failure,

@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 async def read_webhooks(page: PageRequest) -> PageContent:
     """Return the page `/webhooks`. It shows only the host of a URL, because the rest can be a secret."""
     listed, lags = await asyncio.gather(page.read_each("webhook.list"), page.read_each("event.lag"))
-    groups = {(name, each.group): each for name, reply in lags.items() for each in reply.groups}
+    groups = {(name, lag.group): lag for name, reply in lags.items() for lag in reply.groups}
     rows = [
-        (name, each, urlsplit(each.url).hostname, groups.get((name, f"webhook.{each.id}")))
+        (name, webhook, urlsplit(webhook.url).hostname, groups.get((name, f"webhook.{webhook.id}")))
         for name in sorted(listed)
-        for each in listed[name].webhooks
+        for webhook in listed[name].webhooks
     ]
     return PageContent("webhooks.html", "Webhooks", {"rows": rows})

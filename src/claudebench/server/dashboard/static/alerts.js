@@ -1,4 +1,4 @@
-// Shows a notification and plays a sound when something new needs a person, if these are switched on.
+// Shows a notification and plays a sound when something new needs the user, if these are switched on.
 
 const KNOWN = "alerts-known"; // the ids that were already reported, in all tabs
 const boxes = [...document.querySelectorAll("#alerts input[type=checkbox]")];
@@ -33,10 +33,10 @@ async function mayNotify() {
 
 function showSwitches() {
   const text = boxes.some((box) => box.checked) ? "on" : "off";
-  for (const each of document.querySelectorAll("[data-alerts-state]")) each.textContent = text;
+  for (const label of document.querySelectorAll("[data-alerts-state]")) label.textContent = text;
 }
 
-// `items` is all that needs a person now. Only what is new is reported; nothing is new to a browser without a record.
+// Reports the items that were not there at the last call. The first call in a browser only records them.
 export function reportNewItems(items) {
   const known = JSON.parse(localStorage.getItem(KNOWN));
   localStorage.setItem(KNOWN, JSON.stringify(items.map((item) => item.id)));
@@ -60,11 +60,11 @@ function playSound() {
   const audio = new AudioContext();
   const volume = new GainNode(audio, { gain: 0.1 });
   volume.connect(audio.destination);
-  for (const [at, frequency] of [[0, 660], [0.15, 880]]) {
+  for (const [delay, frequency] of [[0, 660], [0.15, 880]]) {
     const tone = new OscillatorNode(audio, { frequency });
     tone.connect(volume);
-    tone.start(audio.currentTime + at);
-    tone.stop(audio.currentTime + at + 0.12);
-    tone.onended = () => at && audio.close();
+    tone.start(audio.currentTime + delay);
+    tone.stop(audio.currentTime + delay + 0.12);
+    if (delay > 0) tone.onended = () => audio.close(); // the second tone ends last
   }
 }

@@ -37,15 +37,18 @@ addEventListener("submit", (event) => {
   run(event.target, event.submitter);
 });
 
+// Runs the command of a button or form, after a confirmation if it needs one. Then refreshes the page or shows the error.
 async function run(element, button) {
   const { call: command, workspace, params = "{}", confirm } = element.dataset;
   const place = (button.closest("details.menu") ?? button).getBoundingClientRect(); // an update can remove it
   if (confirm && !(await isConfirmed(confirm, button.textContent))) return;
   // A disabled button loses the focus. Its row takes it, so that updates leave the row in its place.
   if (button === document.activeElement) button.closest("li[id][tabindex], tr[id][tabindex]")?.focus({ preventScroll: true });
-  button.disabled = button.ariaBusy = true;
+  button.ariaBusy = true;
+  button.disabled = true;
   try {
-    const isForm = element.matches("form"), fields = isForm ? readFields(element) : {};
+    const isForm = element.matches("form");
+    const fields = isForm ? readFields(element) : {};
     const result = await call(command, fields.workspace ?? workspace, { ...JSON.parse(params), ...fields.params });
     element.dispatchEvent(new CustomEvent("called", { bubbles: true, detail: result }));
     const isUnchanged = () => JSON.stringify(readFields(element)) === JSON.stringify(fields); // since it was sent
@@ -62,6 +65,7 @@ async function run(element, button) {
   }
 }
 
+// Returns a form's fields as the parameters of a command.
 // Empty fields are left out, so that the command uses its defaults. A <select name="workspace"> selects the workspace.
 export function readFields(form) {
   const params = {};
@@ -71,7 +75,7 @@ export function readFields(form) {
     else if (field.value === "") continue;
     else if (field.type === "number") params[field.name] = field.valueAsNumber;
     else if ("json" in field.dataset) params[field.name] = readJson(field);
-    else if ("list" in field.dataset) params[field.name] = field.value.split(",").map((each) => each.trim()).filter(Boolean);
+    else if ("list" in field.dataset) params[field.name] = field.value.split(",").map((part) => part.trim()).filter(Boolean);
     else params[field.name] = field.value;
   }
   if (!form.querySelector("select[name=workspace]")) return { params };
@@ -98,7 +102,7 @@ export function isConfirmed(text, action) {
   });
 }
 
-// The text is outside of <main>, where updates would remove it.
+// Shows an error below the button's place. The text is outside of <main>, where updates would remove it.
 function showError(message, button, place) {
   (button.closest("dialog") ?? document.body).append(errorText);
   errorText.textContent = message;
@@ -111,6 +115,7 @@ function showError(message, button, place) {
 // Without a connection the page can be old, so its buttons run no commands.
 let isLost = false;
 
+// Enables a button. Without a connection, it is instead disabled and marked, to be enabled when the connection returns.
 export function enable(button) {
   button.disabled = isLost;
   button.toggleAttribute("data-offline", isLost);

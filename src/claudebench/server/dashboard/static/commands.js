@@ -16,15 +16,16 @@ addEventListener("called", ({ target, detail: result }) => {
   reply.querySelector("pre").textContent = JSON.stringify(result, null, 2);
   reply.hidden = false;
 });
-addEventListener("input", (event) => event.target.form && showSame(event.target.form));
-document.addEventListener("refreshed", () => showSame(document.querySelector("form.call")));
-showSame(document.querySelector("form.call"));
+addEventListener("input", (event) => showCommandLines(event.target.form));
+document.addEventListener("refreshed", () => showCommandLines(document.querySelector("form.call")));
+showCommandLines(document.querySelector("form.call"));
 
 function quote(text) {
   return `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-function showSame(form) {
+// Shows the form's call as a `claudebench` and a `curl` command line.
+function showCommandLines(form) {
   if (!form?.dataset.call) return;
   let fields;
   try {
@@ -32,8 +33,10 @@ function showSame(form) {
   } catch {
     return; // the JSON of a field is not complete yet
   }
-  const command = form.dataset.call, workspace = fields.workspace ?? form.dataset.workspace;
-  const params = JSON.stringify(fields.params), path = command.replaceAll(".", "/");
+  const command = form.dataset.call;
+  const workspace = fields.workspace ?? form.dataset.workspace;
+  const params = JSON.stringify(fields.params);
+  const path = command.replaceAll(".", "/");
   const same = {
     shell: `claudebench command call ${command} ${workspace ? `--workspace ${workspace} ` : ""}${params === "{}" ? "" : quote(params)}`,
     curl: `curl ${location.origin}${workspace ? `/w/${workspace}` : ""}/${path} -H content-type:application/json -d ${quote(params)}`,

@@ -8,12 +8,22 @@ const connection = document.querySelector(".conn");
 const [stateName, age] = connection.children;
 const main = document.querySelector("main");
 
+// Shows the state `live`, `paused` or `lost`, and sends the event `connection` when it changes.
 // `currentAt`: when the page was last known to be current. `waiting`: events since the page was paused.
 export function showConnection(state, { currentAt, error, retryAt, waiting }) {
-  const passed = passedSince(currentAt), ago = formatDuration(passed);
-  setText(stateName, { live: passed < LATE_MS ? "Live" : "Updating", paused: "Paused" }[state] ?? LOST[error]);
-  setText(age, { live: `${ago} ago`, paused: `${waiting} new` }[state] ?? `for ${ago}`);
-  if (state === "lost") showNotice(error, retryAt, currentAt);
+  const passed = passedSince(currentAt);
+  const ago = formatDuration(passed);
+  if (state === "live") {
+    setText(stateName, passed < LATE_MS ? "Live" : "Updating");
+    setText(age, `${ago} ago`);
+  } else if (state === "paused") {
+    setText(stateName, "Paused");
+    setText(age, `${waiting} new`);
+  } else {
+    setText(stateName, LOST[error]);
+    setText(age, `for ${ago}`);
+    showNotice(error, retryAt, currentAt);
+  }
   if (connection.dataset.state === state) return;
   connection.dataset.state = state;
   main.classList.toggle("stale", state === "lost");
@@ -33,7 +43,7 @@ function showNotice(error, retryAt, currentAt) {
     notice = document.querySelector("#lost").content.querySelector(`[data-error="${error}"]`).cloneNode(true);
     notice.id = "lost-notice"; // keeps it apart from the content when that is updated
     main.prepend(notice);
-    for (const each of main.querySelectorAll("[data-last-seen]")) setText(each, formatClock(new Date(currentAt)));
+    for (const label of main.querySelectorAll("[data-last-seen]")) setText(label, formatClock(new Date(currentAt)));
   }
   const seconds = Math.ceil((retryAt - Date.now()) / 1000);
   const countdown = notice.querySelector("[data-retry]");

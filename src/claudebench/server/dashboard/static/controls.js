@@ -17,7 +17,8 @@ addEventListener("click", (event) => {
 });
 
 addEventListener("keydown", (event) => {
-  const menu = event.key === "Escape" && document.querySelector("details.menu[open]");
+  if (event.key !== "Escape") return;
+  const menu = document.querySelector("details.menu[open]");
   if (!menu) return;
   menu.open = false;
   menu.querySelector("summary").focus();
@@ -29,7 +30,7 @@ async function signOut() {
   location.reload();
 }
 
-// `navigator.clipboard` exists only with HTTPS or on the machine of the server.
+// Copies the button's `data-copy` text. `navigator.clipboard` exists only with HTTPS or on the server's machine.
 function copy(button) {
   const write = (event) => {
     event.clipboardData.setData("text/plain", button.dataset.copy);

@@ -21,13 +21,13 @@ rows.addEventListener("click", (event) => {
   togglePayload(link);
 });
 
-// While somebody reads, new events wait behind a button, and the next page has them again.
+// Shows the events of a refreshed page. While the user reads, they wait behind a button; the next page has them again.
 function receive(page) {
-  const isOther = search !== location.search;
-  if (!isOther && !rows.dataset.refresh) return; // a page of older events does not change
+  const isNewSearch = search !== location.search;
+  if (!isNewSearch && !rows.dataset.refresh) return; // a page of older events does not change
   search = location.search;
   newest = page.getElementById("event-rows");
-  if (isOther || !isBeingRead()) showNewest();
+  if (isNewSearch || !isBeingRead()) showNewest();
   else showButton();
 }
 
@@ -39,16 +39,16 @@ function isBeingRead() {
 function showButton() {
   const count = findNew().length;
   fresh.hidden = !count;
-  fresh.firstElementChild.textContent = `Show ${count}${isNext() ? "" : " or more"} new event${count === 1 ? "" : "s"}`;
+  fresh.firstElementChild.textContent = `Show ${count}${continuesTable() ? "" : " or more"} new event${count === 1 ? "" : "s"}`;
 }
 
 const findNew = () => [...newest.children].filter((row) => !document.getElementById(row.id));
 
 // Whether these are all events after those in the table: not only the newest of them, and not those of another search.
-const isNext = () => "newer" in newest.dataset && "complete" in newest.dataset;
+const continuesTable = () => "newer" in newest.dataset && "complete" in newest.dataset;
 
 function showNewest() {
-  if (isNext()) {
+  if (continuesTable()) {
     rows.prepend(...findNew());
     removeOldest();
   } else {
@@ -65,14 +65,16 @@ function removeOldest() {
   if (rows.children.length <= ROWS_MAX) return;
   for (const row of [...rows.children].slice(ROWS_MAX)) row.remove();
   const [, milliseconds, number] = rows.lastElementChild.id.match(/(\d+)-(\d+)$/);
-  const link = older.firstElementChild, url = new URL(link.href);
+  const link = older.firstElementChild;
+  const url = new URL(link.href);
   url.searchParams.set("before", `${milliseconds}-${Number(number) + 1}`); // another workspace may have an equal position
   link.href = url;
   older.hidden = false;
 }
 
 async function togglePayload(link) {
-  const row = link.closest("tr"), next = row.nextElementSibling;
+  const row = link.closest("tr");
+  const next = row.nextElementSibling;
   const isOpen = next?.matches(".payload");
   link.setAttribute("aria-expanded", !isOpen);
   if (isOpen) return next.remove();

@@ -1,4 +1,4 @@
-// Finds out what a person is doing on the page. Updates wait for the end of a click, and leave a list in use as it is.
+// Finds out what the user is doing on the page. Updates wait for the end of a click, and leave a list in use as it is.
 
 const RECENT_MS = 10_000; // people read without moving
 const AIM_MS = 300; // from pointing at a control to pressing it
@@ -8,7 +8,9 @@ const POLL_MS = 50;
 const CONTROLS = "a, button, input, label, select, summary, textarea";
 
 // By `performance.now()`, because the clock of a computer can be set back.
-let inputAt = -Infinity, aimedAt = -Infinity, selectedAt = -Infinity;
+let inputAt = -Infinity;
+let aimedAt = -Infinity;
+let selectedAt = -Infinity;
 let isPressed = false; // whether the mouse, a finger or the space bar holds a control down, so that its release is a click
 
 const passedSince = (time) => performance.now() - time;
@@ -24,15 +26,17 @@ listen(["pointermove", "pointerdown", "pointerup", "pointercancel"], ({ buttons,
 });
 listen(["keydown", "keyup"], ({ type, key }) => (isPressed = type === "keydown" && key === " "));
 listen(["click"], () => (aimedAt = -Infinity));
-listen(["blur"], ({ target }) => target === window && (isPressed = false));
+listen(["blur"], ({ target }) => {
+  if (target === window) isPressed = false;
+});
 listen(["selectionchange"], () => (selectedAt = performance.now()));
 
-// Returns whether the pointer or the keyboard focus is in a list, and a person has moved one of them lately.
+// Returns whether the pointer or the keyboard focus is in a list, and the user has moved one of them lately.
 export function isInUse(list) {
   return passedSince(inputAt) < RECENT_MS && list.matches(":hover, :has(:focus-visible)");
 }
 
-// Returns whether an update could move or replace what a person is about to click, or the text to copy.
+// Returns whether an update could move or replace what the user is about to click, or the text to copy.
 function isBusy(waitedMs) {
   const isAiming = passedSince(aimedAt) < AIM_MS && waitedMs < AIM_MAX_MS;
   const isPressing = isPressed && passedSince(inputAt) < PRESS_MAX_MS;

@@ -11,12 +11,12 @@ const actions = {
   "?": () => document.querySelector("[data-do=keys]").click(),
 };
 const setting = document.getElementById("single-keys");
-let goAt = 0;
+let goAt = 0; // when `g` was pressed, which begins the shortcut of a page
 
 setting.checked = localStorage.getItem("singleKeys") !== "off";
 setting.addEventListener("change", () => localStorage.setItem("singleKeys", setting.checked ? "on" : "off"));
 if (/Mac|iPhone|iPad/.test(navigator.platform)) {
-  for (const each of document.querySelectorAll("[data-modifier]")) each.textContent = each.textContent.replace("Ctrl ", "⌘");
+  for (const label of document.querySelectorAll("[data-modifier]")) label.textContent = label.textContent.replace("Ctrl ", "⌘");
 }
 
 addEventListener("keydown", (event) => {
@@ -31,10 +31,15 @@ addEventListener("keydown", (event) => {
   else if (setting.checked && press(event.key)) event.preventDefault();
 });
 
+// Runs the shortcut of a key. Returns whether the browser's default action must be prevented.
 function press(key) {
-  const page = Date.now() - goAt < GO_MS && document.querySelector(`.rail [data-go="${CSS.escape(key)}"]`);
+  const followsGo = Date.now() - goAt < GO_MS;
+  const pageLink = followsGo ? document.querySelector(`.rail [data-go="${CSS.escape(key)}"]`) : null;
   goAt = key === "g" ? Date.now() : 0;
-  if (page) return void page.click();
+  if (pageLink) {
+    pageLink.click();
+    return false;
+  }
   if (actions[key]) {
     actions[key]();
     return true;
@@ -42,6 +47,7 @@ function press(key) {
   const row = document.activeElement.closest(ROWS);
   row?.querySelector(`[data-key="${CSS.escape(key)}"]`)?.click();
   row?.querySelector(`[data-key-focus="${CSS.escape(key)}"]`)?.focus();
+  return false;
 }
 
 function focusRow(step) {

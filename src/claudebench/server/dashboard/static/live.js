@@ -10,19 +10,27 @@ import { passedSince, writeDurations, writeTimes } from "./times.js";
 const LOST_AFTER_MS = 3000;
 const REFRESH_EVERY_MS = 10_000; // ages and measurements change without an event
 const ANSWER_WITHIN_MS = 15_000;
-const PAUSE_MIN_MS = 500, PAUSE_MAX_MS = 5000, PAUSE_FACTOR = 10; // a page takes at most a tenth of the server's time
+const PAUSE_MIN_MS = 500;
+const PAUSE_MAX_MS = 5000;
+const PAUSE_FACTOR = 10; // a page takes at most a tenth of the server's time
 
 const workspace = decodeURIComponent(location.pathname.match(/^\/w\/([^/]+)/)?.[1] ?? "");
 const main = document.querySelector("main");
 const pauseButton = document.querySelector('[data-do="pause"]');
 
-let isPaused = false, isLost = false;
-let repliedAt = Date.now(), clockOffset = 0; // when the server and its store replied, and how far its clock is ahead
+let isPaused = false;
+let isLost = false;
+let repliedAt = Date.now(); // when the server and its store last replied
+let clockOffset = 0; // how far the server's clock is ahead
 let currentAt = repliedAt; // when the page was last known to be equal to that of the server
 let problem = { error: "server" };
-let written = null, writtenAtPause = 0; // events that were ever written to the workspaces of the page
+let written = null; // the number of events that were ever written to the page's workspaces
+let writtenAtPause = 0;
 let isChanged = true; // whether the server may have a newer page: at first, what has happened while this one was loaded
-let isRefreshing = false, refreshedAt = repliedAt, request = null, tookMs = 0;
+let isRefreshing = false;
+let refreshedAt = repliedAt;
+let request = null; // the AbortController of the running page request
+let tookMs = 0; // the duration of the last page request
 
 writeTimes(main, Date.now());
 const stream = connect();
@@ -32,8 +40,11 @@ document.addEventListener("visibilitychange", () => {
   tick();
 });
 pauseButton.addEventListener("click", pauseOrResume);
-addEventListener("click", (event) => event.target.closest('[data-do="reconnect"]') && stream.open());
+addEventListener("click", (event) => {
+  if (event.target.closest('[data-do="reconnect"]')) stream.open();
+});
 
+// Subscribes to `/updates`, through a worker that all tabs share if the browser supports one.
 function connect() {
   if (!window.SharedWorker) {
     const stream = followUpdates((update) => receive({ ...update, isLast: true }));
@@ -42,15 +53,21 @@ function connect() {
   }
   const { port } = new SharedWorker(new URL("updates-worker.js", import.meta.url), { type: "module" });
   port.onmessage = ({ data }) => receive(data);
-  document.addEventListener("visibilitychange", () => document.hidden || port.postMessage("visible"));
+  document.addEventListener("visibilitychange", () => {
+    if (!document.hidden) port.postMessage("visible");
+  });
   // Messages to a frozen page would fill the memory.
   for (const type of ["freeze", "pagehide"]) addEventListener(type, () => port.postMessage("closed"), { capture: true });
   for (const type of ["resume", "pageshow"]) addEventListener(type, () => port.postMessage("visible"), { capture: true });
   return { open: () => port.postMessage("retry") };
 }
 
+// Handles one line of `/updates`: records that the server is alive, and refreshes the page if something has changed.
 function receive(update) {
-  if (update.error) return void (problem = update);
+  if (update.error) {
+    problem = update;
+    return;
+  }
   const isFirst = written === null;
   repliedAt = Date.now();
   clockOffset = update.now - repliedAt;
@@ -65,7 +82,7 @@ function receive(update) {
 }
 
 function countEvents(counts) {
-  const count = workspace ? (counts[workspace] ?? 0) : Object.values(counts).reduce((sum, each) => sum + each, 0);
+  const count = workspace ? (counts[workspace] ?? 0) : Object.values(counts).reduce((sum, events) => sum + events, 0);
   if (written !== null && count !== written) isChanged = true;
   written = count;
 }
@@ -85,13 +102,17 @@ function pauseOrResume() {
   tick();
 }
 
+// Runs every second: detects a lost connection, updates the durations and the status, and refreshes an old page.
 function tick() {
   if (passedSince(repliedAt) > LOST_AFTER_MS) isLost = true;
   if (passedSince(refreshedAt) > REFRESH_EVERY_MS) isChanged = true;
   if (!isLost && !isPaused && !document.hidden) writeDurations(main, Date.now() + clockOffset);
   if (written === null && !isLost) return; // still connecting
   const waiting = Math.max(0, written - writtenAtPause);
-  showConnection(isLost ? "lost" : isPaused ? "paused" : "live", { ...problem, currentAt, waiting });
+  let state = "live";
+  if (isLost) state = "lost";
+  else if (isPaused) state = "paused";
+  showConnection(state, { ...problem, currentAt, waiting });
   refreshWhileChanged();
 }
 
@@ -113,10 +134,12 @@ async function refreshWhileChanged() {
 // has an effect. With `mayWait`, the new page appears when nobody is clicking or selecting text.
 export async function refresh({ mayWait = false } = {}) {
   request?.abort();
-  const controller = (request = new AbortController());
+  const controller = new AbortController();
+  request = controller;
   const requestedAt = Date.now();
   isChanged = false;
   const late = AbortSignal.timeout(ANSWER_WITHIN_MS);
+  // `page` is a Document, or the name of the error: "server", "page" or "access".
   let page = await requestPage(AbortSignal.any([controller.signal, late])).catch(() => (late.aborted ? "page" : "server"));
   tookMs = Date.now() - requestedAt;
   if (mayWait) await untilIdle();
@@ -140,24 +163,26 @@ async function requestPage(signal) {
 }
 
 function hasUnsentInput() {
-  const isBox = (field) => field.type === "checkbox"; // its value is not what a person changes
+  const isBox = (field) => field.type === "checkbox"; // its value is not what the user changes
   const isChanged = (field) => (isBox(field) ? field.checked !== field.defaultChecked : field.value !== field.defaultValue);
   const fields = [...document.querySelectorAll(":is(main, dialog[open]) :is(input, textarea)")];
   return document.activeElement.matches("input, select, textarea") || fields.some(isChanged);
 }
 
 function show(page, requestedAt) {
-  const version = (of) => of.querySelector("link[rel=stylesheet]").getAttribute("href") + of.body.dataset.role;
+  const version = (root) => root.querySelector("link[rel=stylesheet]").getAttribute("href") + root.body.dataset.role;
   const isOld = version(page) !== version(document); // after an upgrade, or the end of the session
   if (isOld && !hasUnsentInput()) return location.reload();
   document.title = page.title;
   writeTimes(page, Date.now() + clockOffset);
   isChanged = morph(main, page.querySelector("main")) || isChanged;
   for (const list of [".rail ul", ".scope ul"]) {
-    const [shown, next] = [document, page].map((each) => each.querySelector(list));
+    const shown = document.querySelector(list);
+    const next = page.querySelector(list);
     if (shown && next) morph(shown, next);
   }
-  refreshedAt = currentAt = requestedAt;
+  refreshedAt = requestedAt;
+  currentAt = requestedAt;
   writtenAtPause = written;
   if (isLost) {
     isLost = false;

@@ -7,18 +7,19 @@ const changes = new WeakMap(); // when an update has added, moved or changed a b
 let rows; // the items of all lists by id: they keep their selection and focus when they move to another list
 let hasPostponed = false;
 let clicked = null; // the control of the last click
-let hasPointed = false; // whether a person has moved the pointer on this page, or touched it
+let hasPointed = false; // whether the user has moved the pointer on this page, or touched it
 
 addEventListener("pointermove", () => (hasPointed = true));
 addEventListener("pointerdown", (event) => (hasPointed ||= event.pointerType !== "mouse")); // a finger may not move
 addEventListener("click", ignoreEarlyClick, { capture: true });
 
-// Returns whether some changes were postponed, because a person is using the list that they belong to.
+// Makes `from` equal to `to`. Returns whether some changes were postponed, because their list is in use.
 export function morph(from, to) {
-  const focused = document.activeElement, item = focused.closest("[id][tabindex]");
+  const focused = document.activeElement;
+  const item = focused.closest("[id][tabindex]");
   const before = findButtons();
   hasPostponed = false;
-  rows = new Map([...from.querySelectorAll("li[id], tr[id]")].map((each) => [each.id, each]));
+  rows = new Map([...from.querySelectorAll("li[id], tr[id]")].map((row) => [row.id, row]));
   change(from, to);
   rows.clear();
   for (const [button, place] of findButtons()) noteChange(button, place, before.get(button));
@@ -33,19 +34,26 @@ function findButtons() {
   return new Map(buttons.map((button) => [button, place(button)]));
 }
 
-function noteChange(button, { command, box }, former) {
-  const isSame = command === former?.command;
-  if (isSame && box.x === former.box.x && box.y === former.box.y) return;
-  const from = isSame && (isRecent(changes.get(button)) ? changes.get(button).from : former.box);
+// Records when an update has added, moved or changed a button, for `ignoreEarlyClick`.
+function noteChange(button, { command, box }, previous) {
+  const isSame = command === previous?.command;
+  if (isSame && box.x === previous.box.x && box.y === previous.box.y) return;
+  let from = null; // where the user last saw this button; a new button has no such place
+  if (isSame) {
+    const lastChange = changes.get(button);
+    from = isRecent(lastChange) ? lastChange.from : previous.box;
+  }
   changes.set(button, { at: Date.now(), from });
 }
 
 const isRecent = (change) => Date.now() - change?.at < REACTION_MS;
 const isInside = ({ clientX: x, clientY: y }, box) => x >= box.left && x <= box.right && y >= box.top && y <= box.bottom;
 
-// Ignores a click on a button that was not under the pointer half a second ago, because it was meant for something else,
-// and the second half of a double-click on what the first half has brought there, such as a dialog. And a command needs
-// a pointer that has moved on this page: another site can open it between the clicks of a double-click.
+// Cancels three kinds of clicks that were probably meant for something else:
+// - a click on a button that was not under the pointer half a second ago;
+// - the second half of a double-click, on something that the first half has opened, such as a dialog;
+// - a click on a command before the pointer has moved on this page, because another site can open the page between
+//   the clicks of a double-click.
 function ignoreEarlyClick(event) {
   if (event.detail === 0) return; // a key has pressed it
   const change = changes.get(event.target.closest("button"));
@@ -70,7 +78,10 @@ function keyOf(node) {
 function change(from, to) {
   if (from.isEqualNode(to)) return;
   if (keyOf(from) !== keyOf(to)) return from.replaceWith(to.cloneNode(true));
-  if (from.nodeType !== Node.ELEMENT_NODE) return void (from.nodeValue = to.nodeValue);
+  if (from.nodeType !== Node.ELEMENT_NODE) {
+    from.nodeValue = to.nodeValue;
+    return;
+  }
   if (from.hasAttribute("data-keep") || to.hasAttribute("data-late")) return; // the server had nothing newer in time
   changeAttributes(from, to);
   if (from.matches("ol, ul, tbody")) keepPlaces(from, to);
@@ -78,15 +89,18 @@ function change(from, to) {
 }
 
 function changeAttributes(from, to) {
-  // A person opens and closes menus. A button stays disabled while its command runs.
-  const kept = from.matches("details, dialog") ? ["open"] : from.ariaBusy ? ["disabled", "aria-busy"] : [];
-  const isKept = (name) => kept.includes(name);
+  let preserved = [];
+  if (from.matches("details, dialog")) preserved = ["open"]; // only the user opens and closes these
+  else if (from.ariaBusy) preserved = ["disabled", "aria-busy"]; // a button stays disabled while its command runs
+  const isKept = (name) => preserved.includes(name);
   for (const { name } of [...from.attributes]) if (!to.hasAttribute(name) && !isKept(name)) from.removeAttribute(name);
   for (const { name, value } of to.attributes) {
     if (from.getAttribute(name) !== value && !isKept(name)) from.setAttribute(name, value);
   }
 }
 
+// Makes the children of `from` equal to those of `to`. The cursor `next` walks through the old children, and removes
+// those that are no longer needed. Each wanted node is then updated in place, moved here by its id, or created.
 function changeChildren(from, to) {
   const known = new Map([...from.children].filter(idOf).map((child) => [idOf(child), child]));
   const missing = [...to.childNodes].map(keyOf); // the keys of the new nodes that are not in place yet
@@ -101,7 +115,8 @@ function changeChildren(from, to) {
     const isSpace = () => next.nodeType === Node.TEXT_NODE && wanted.nodeType !== Node.TEXT_NODE;
     while (next && next !== same && (isSpace() || !missing.includes(keyOf(next)))) removeNext();
     const key = missing.shift();
-    if (same ? same === next : next && keyOf(next) === key) {
+    const isInPlace = same ? same === next : next && keyOf(next) === key;
+    if (isInPlace) {
       const current = next;
       next = next.nextSibling;
       change(current, wanted);

@@ -1,4 +1,4 @@
-// "Go to": searches on the server and shows what the page `/go` finds. What a person is choosing from does not change.
+// "Go to": searches on the server and shows what the page `/go` finds. What the user is choosing from does not change.
 
 import { untilIdle } from "./in-use.js";
 
@@ -6,7 +6,8 @@ const WAIT_MS = 120;
 const dialog = document.getElementById("palette");
 const field = dialog.querySelector("input");
 const matches = document.getElementById("matches");
-let timer = 0, latest = 0;
+let timer = 0;
+let latest = 0; // the number of the last search; replies to earlier ones are ignored
 
 dialog.addEventListener("toggle", () => {
   if (!dialog.open) return;

@@ -7,6 +7,7 @@ import { refresh } from "./live.js";
 const bar = document.getElementById("selection");
 const errors = bar.querySelector("[role=status]");
 
+// Returns the checked boxes. With a button, only those of the tasks to which its command applies.
 function selected(button) {
   const boxes = [...document.querySelectorAll("main td input:checked")];
   return button ? boxes.filter((box) => button.dataset.for.split(" ").includes(box.dataset.state)) : boxes;
@@ -26,14 +27,16 @@ function clear() {
 }
 
 async function run(button) {
-  const boxes = selected(button), { run: command, confirm } = button.dataset;
+  const boxes = selected(button);
+  const { run: command, confirm } = button.dataset;
   const tasks = boxes.length === 1 ? boxes[0].dataset.id : `${boxes.length} tasks`;
   if (confirm && !(await isConfirmed(`Cancel ${tasks}? ${confirm}`, button.textContent))) return;
   const failures = [];
   button.disabled = true;
   for (const box of boxes) {
     const { workspace, id, epoch, agent } = box.dataset;
-    const seen = { "task.retry": { epoch: Number(epoch) }, "task.unassign": { instanceId: agent } }; // else it is refused
+    // The state that the user saw. The server refuses the command if the task has changed since.
+    const seen = { "task.retry": { epoch: Number(epoch) }, "task.unassign": { instanceId: agent } };
     try {
       await call(command, workspace, { id, ...seen[command] });
       box.checked = false;

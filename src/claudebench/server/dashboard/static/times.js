@@ -22,7 +22,7 @@ export function formatClock(time, precision = "seconds") {
   return CLOCKS[isToday ? precision : "otherDay"].format(time);
 }
 
-// The clock of a computer can be set back: then much time has passed.
+// Returns the milliseconds since a time. If the computer's clock was set back, that also counts as time passed.
 export const passedSince = (time) => Math.abs(Date.now() - time);
 
 // Writes all times of a new page. `now` is the time of the server.
@@ -41,7 +41,7 @@ export function writeDurations(root, now) {
   }
 }
 
-// Leaves a text in which a selection begins or ends, because a new text would end the selection.
+// Sets an element's text, unless a selection begins or ends in it: a new text would end the selection.
 export function setText(element, text) {
   const { isCollapsed, anchorNode, focusNode } = getSelection();
   const isSelected = !isCollapsed && (element.contains(anchorNode) || element.contains(focusNode));

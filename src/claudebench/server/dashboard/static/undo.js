@@ -8,11 +8,14 @@ const count = (files) => `${files.toLocaleString("en")} file${files === 1 ? "" :
 const element = (name, className, textContent) => Object.assign(document.createElement(name), { className, textContent });
 let latest = 0; // a late reply must not appear under the title of another undo
 
-addEventListener("click", ({ target }) => target.matches("[data-undo]") && request(target));
+addEventListener("click", ({ target }) => {
+  if (target.matches("[data-undo]")) request(target);
+});
 
 // Requests the preview, or with its fingerprint the undo.
 async function request(button, fingerprint) {
-  const number = ++latest, { undo: target, workspace } = button.dataset;
+  const number = ++latest;
+  const { undo: target, workspace } = button.dataset;
   title.textContent = `Undo ${target}`;
   dialog.showModal();
   show(fingerprint ? "The files are being restored." : "The files are being compared.");
@@ -22,7 +25,9 @@ async function request(button, fingerprint) {
   if (plan instanceof Error) return show(plan.message.replace(/^./, (first) => first.toUpperCase()));
   if (plan.undoId) return show(`Done: ${count(plan.files)} changed. To revert this: claudebench undo ${plan.undoId}`, plan.steps);
   show(plan.files ? `In ${plan.checkout}, the undo would do this:` : "Nothing is left that an undo can change.", plan.steps);
-  Object.assign(apply, { hidden: !plan.files, textContent: `Change ${count(plan.files)}`, onclick: () => request(button, plan.fingerprint) });
+  apply.hidden = !plan.files;
+  apply.textContent = `Change ${count(plan.files)}`;
+  apply.onclick = () => request(button, plan.fingerprint);
 }
 
 function show(text, steps = []) {
@@ -31,7 +36,8 @@ function show(text, steps = []) {
   close.focus();
   list.replaceChildren();
   for (const { action, path, files, detail } of steps) {
-    const text = [path.endsWith("/") && files && count(files), detail].filter(Boolean).join(", ");
+    const folderSize = path.endsWith("/") && files ? count(files) : "";
+    const text = [folderSize, detail].filter(Boolean).join(", ");
     const style = { lost: "is-danger", skip: "is-unsure" }[action] ?? "";
     list.appendChild(document.createElement("li")).append(element("b", style, action), element("code", "", path), element("span", "quiet", text));
   }
