@@ -15,7 +15,7 @@ from claudebench.errors import ClaudeBenchError, NotFound
 BUGS = {
     "epoch not raised on return": ("", "t.owner = ''\n  t.epoch = next_epoch(t)", "t.owner = ''\n  t.epoch = t.epoch"),
     "denied not honoured": ("claim", "local high = redis.call('ZCARD', denied)", "local high = 0"),
-    "freed by a failure": ("", "if status == 'completed' then", "if is == 'completed' or is == 'failed' then"),
+    "freed by a failure": ("", "if status == 'completed' then", "if status == 'completed' or status == 'failed' then"),
     "lease not removed on complete": ("complete", "if t.lease_ms > 0 or t.options.limit_ms then", "if false then"),
     "capacity off by one": ("", "< limits.capacity", "<= limits.capacity"),
     "stale epoch not refused": ("", "tonumber(epoch) ~= t.epoch end", "false end"),
