@@ -200,6 +200,11 @@ async def test_halt_and_resume_in_the_terminal(server: Server, tmp_path: Path) -
     options = ("--url", server.url, "--token-file", server.data_dir / "token")
     async with server.client() as client:
         assert (await client.post("/hooks/claude-code", body)).json == {}
+
+        async def is_listed_as_guarded() -> bool:  # a hook does not wait until its activity is stored
+            return any(session["guarded"] for session in (await client.call("session.list"))["sessions"])
+
+        await eventually(is_listed_as_guarded)
         await run_command(tmp_path, "task", "next", "--workspace", "shop", *options)
         halted = await run_command(tmp_path, "halt", REASON, *options)
         refused = (await client.post("/hooks/claude-code", body)).json
