@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "how-to" / "guard-rules.md").read_text(encoding="utf-8")
+REFERENCE = (DOCS / "reference" / "guard-configuration.md").read_text(encoding="utf-8")
 EXPLANATION = (DOCS / "explanation" / "guard.md").read_text(encoding="utf-8").partition("### Other tools")[0]
 OUTPUTS = dict(re.findall(r"```console\n\$ (.*)\n((?:.*\n)*?)```", PAGE))
 
@@ -41,10 +42,12 @@ def test_a_proposal_is_printed_as_on_the_page() -> None:
 
 
 def test_the_files_on_the_page_are_valid() -> None:
-    """The rules file and the list of commands can be used as they are."""
+    """The rules in the guide and the reference, and the list of commands, can be used as they are."""
     rules, corpus = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+    (more_rules,) = re.findall(r"```toml\n(.*?)```", REFERENCE, re.DOTALL)
+    layer = RuleLayer("f", parse_rule_file(rules + more_rules, "f"), True)
 
-    assert "one-deploy" in {rule.id for rule in compose([RuleLayer("f", parse_rule_file(rules, "f"), True)]).rules}
+    assert {"no-deploy", "one-deploy"} <= {rule.id for rule in compose([layer]).rules}
     assert len(parse_corpus(corpus, "f")) == 2
 
 
