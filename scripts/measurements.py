@@ -1,7 +1,7 @@
-"""Brings `benchmarks/results` into `docs/reference/measurements.md` and `docs/assessment.md`.
+"""Writes the figures in `benchmarks/results` into `docs/reference/measurements.md` and `docs/assessment.md`.
 
-`benchmarks/README.md` has the commands that renew the results. In the assessment, the name of a figure is in a comment,
-and its text follows until the end of the cell.
+`benchmarks/README.md` lists the commands that update the results. In the assessment, an HTML comment names each figure.
+The text from that comment to the end of the table cell is replaced.
 """
 
 from __future__ import annotations
@@ -42,37 +42,41 @@ PAGE = """\
 
 <!-- Generated from `benchmarks/results` by `python scripts/reference.py`. Do not edit. -->
 
-The last results of the benchmarks, which check every reply. Machines differ, so run the commands on yours, and compare
-ratios. [Performance](../explanation/performance.md) explains the figures. *Claimed* figures are those of the
-[2025 assessment](../assessment.md).
+These are the latest benchmark results. The benchmarks verify every reply. Absolute numbers depend on the machine, so
+compare ratios when you run the same commands on yours. [Performance](../explanation/performance.md) explains the
+results. Figures marked *claimed* come from the [2025 assessment](../assessment.md).
 
 ## Commands
 
-`claudebench bench`. The *ratio* is to the rate of the first row, where the store alone runs a script. *Server* and
-*store* are the CPU time of one request, in all their processes. Rates and CPU times include the wait until the SQL
-record has caught up. *Floor* is required, *goal* is wanted.
+`claudebench bench` measures the throughput and latency of individual commands. Rates and CPU times include waiting for
+the [SQL record](../explanation/record.md) to catch up.
+
+- *Ratio* is a row's rate divided by the first row's. The first row is the baseline: the store (Valkey or Redis) runs a
+  script with no server involved.
+- *Server* and *store* are the CPU time that each spends on one request, summed over its processes.
+- *Floor* means that a result meets the minimum requirement. *Goal* means that it also meets the higher target.
 
 {commands}
 
 ## Patterns
 
-`claudebench bench patterns`: the single calls that the assessment gives as examples of each pattern. Then the
-same whole operations while event delivery, scheduler and resilience are all
-[centralized, distributed or hybrid](../explanation/patterns.md).
+`claudebench bench patterns` compares the [centralized, distributed and hybrid patterns](../explanation/patterns.md).
+It first measures the individual calls that the assessment gives as examples of each pattern. It then runs the same
+end-to-end workload once per pattern, with event delivery, scheduling and resilience all set to that pattern.
 
 {patterns}
 
 ## Failures
 
-`claudebench bench recovery`: workers do tasks on three servers, while one process fails at a time. Times are
-medians; the longest is in brackets. Results from before 2026-12-26 lack the watchdog, which releases the tasks of a
-killed worker within a second.
+`claudebench bench recovery` makes one process fail at a time while workers run tasks on three servers. Times are
+medians, with the longest time in brackets. Results dated before 2026-12-26 were measured without the worker's watchdog
+process, which now releases a killed worker's tasks within a second.
 
 {recovery}
 
 ## Traces and metrics
 
-`python -m benchmarks.server.tracing`: the CPU time of the server for a request, and what metrics and traces add to it.
+`python -m benchmarks.server.tracing` measures the server's CPU time per request, and how much metrics and traces add.
 
 {tracing}
 """

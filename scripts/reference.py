@@ -72,7 +72,7 @@ BOUNDS = (
 APP_SCRIPTS = (
     f"An app can have up to {SCRIPTS_MAX} scripts. They can use the parts "
     f"{', '.join(f'`{part}`' for part in LIBRARY_PARTS)}, the flag `allow-oom` and the Redis commands below. Each key "
-    f"that a command takes must be a key of the app, `k_<name>`.\n\n{' '.join(sorted(KEY_COUNTS))}"
+    f"must be one of the app's own, written as `k_<name>`.\n\n{' '.join(sorted(KEY_COUNTS))}"
 )
 DEFAULT_PATHS = {
     "data_dir": "the user's data folder (`~/.local/share/claudebench` on Linux)",
@@ -96,30 +96,35 @@ QUESTIONS = {
 """Whether an agent can ask, always and in a terminal."""
 EXIT_MEANINGS = {0: "success", FAILED: "failure", USAGE: "invalid usage or setting", UNREACHABLE: "no server answers"}
 LIMITS = (
-    "`claudebench server limit list` shows the rate limits that apply in a workspace, and "
-    "`claudebench server limit set` changes "
-    "them. Some commands are unlimited, because a refused call would do harm. See "
-    "[Rate limits and circuits](../how-to/limits.md)."
+    "`claudebench server limit list` shows a workspace's rate limits, and `claudebench server limit set` changes "
+    "them. Hooks and the commands that renew or finish tasks are unlimited, because refusing them would interrupt "
+    "work. See [Rate limits and circuits](../how-to/limits.md)."
+)
+SHARES = (
+    "These tables show how many commands use each pattern and consistency level, next to the shares claimed in the "
+    "[2025 assessment](../assessment.md)."
 )
 SHARED_RULES = (
-    "They apply only while another agent works in the same checkout. `shared-stash` and `shared-refs` also apply while "
-    "it works in another worktree of the repository."
+    "These rules apply only while another agent is working in the same checkout. `shared-stash` and `shared-refs` "
+    "also apply if the other agent is in a different worktree of the same repository."
 )
 CALLERS = {
     "no token": ("another user, or a client on another machine or behind a proxy", None),
-    "hook token": ("an agent of the owner with the file `hook-token`; only through hooks and MCP", Identity()),
-    "task token": ("the program of a worker, for its own task; only by JSON-RPC and HTTP", Identity(task="t-1")),
+    "hook token": ("the owner's agents, using the `hook-token` file; valid only for hooks and MCP", Identity()),
+    "task token": ("a program run by a worker; valid only for its task, over JSON-RPC or HTTP", Identity(task="t-1")),
     "viewer": ("a member with the role `viewer`, and their agents", Identity("viewer", "ada")),
-    "agent": ("an agent or worker of a member, or any process of the owner without a token", Identity("agent", "ada")),
+    "agent": ("a member's agent or worker, or the owner's processes that send no token", Identity("agent", "ada")),
     "phone": ("a browser that has signed in with `claudebench open --phone`", Identity("operator", is_phone=True)),
-    "member": ("a person with the role `member`", Identity("member", "ada")),
-    "operator": ("the owner with the operator token, or a person with the role `operator`", Identity("operator")),
+    "member": ("a user with the role `member`", Identity("member", "ada")),
+    "operator": ("the owner with the operator token, or a user with the role `operator`", Identity("operator")),
 }
 """The kinds of callers. `tests/integration/members/test_rights_table.py` needs a client for each."""
 OTHER_REQUESTS = (
-    "Events, their streams, the pages of the dashboard and `/metrics` need the right `read`. A caller that is limited "
-    "to workspaces cannot read `/metrics`. A browser has the rights of the token with which it signed in; a request "
-    "with its cookie but without its session key has at most those of an agent."
+    "Reading events, event streams, dashboard pages and `/metrics` needs the `read` right. A caller that is "
+    "restricted to certain workspaces cannot read `/metrics`.\n\n"
+    "A browser has the rights of the token that it signed in with. Signing in gives the browser a cookie and a "
+    "session key, which only the dashboard's pages can read. A request with the cookie alone gets at most an agent's "
+    "rights."
 )
 SHARED_BY = 10  # commands that must have an option before it is listed once for all of them
 _LUA_EMIT = re.compile(r"\bemit(?:_paths)?\(([^,]*),")
@@ -168,9 +173,11 @@ def _docstring(declared: Any) -> str:
 def _commands_page() -> str:
     ordered = sorted(COMMANDS, key=lambda command: command.name)
     introduction = (
-        f"The server has {len(ordered)} commands. Call them as methods of `POST /rpc` (JSON-RPC 2.0). A "
-        f"request has at most 1 MiB and {VALUES_MAX:,} values, and a batch {BATCH_MAX:,} calls. The command "
-        "`command.list` returns this list with JSON Schemas. The [right](rights.md) states who may call a command."
+        f"The server has {len(ordered)} commands. Call them as JSON-RPC 2.0 methods at `POST /rpc`. A request is "
+        f"limited to 1 MiB and {VALUES_MAX:,} JSON values, and a batch to {BATCH_MAX:,} calls. `command.list` returns "
+        "this list with JSON Schemas.\n\n"
+        "A command's [right](rights.md) controls who may call it. Its [pattern](../explanation/patterns.md) describes "
+        "where its decisions are made."
     )
     labels = table(
         "command,pattern,consistency,changes state,right,description",
@@ -184,7 +191,7 @@ def _commands_page() -> str:
     types = {each.__name__: each for c in ordered for root in (c.input, c.output) for each in _inner(root)}
     sections = (*map(_command, ordered), ["## Types"], *(_type_section(types[name]) for name in sorted(types)))
     limits = ("## Limits", "", LIMITS, "", *_policies(ordered))
-    return _page("Commands", introduction, labels, limits, ["## Shares"], shares, *sections)
+    return _page("Commands", introduction, labels, limits, ["## Shares", "", SHARES], shares, *sections)
 
 
 def _policies(commands: Iterable[CommandSpec]) -> Iterator[str]:
@@ -195,12 +202,12 @@ def _policies(commands: Iterable[CommandSpec]) -> Iterator[str]:
     default = names.pop(Policy())
     rows = [(", ".join(commands), *_policy(policy)) for policy, commands in names.items()]
     rows.append((f"all others ({len(default)})", *_policy(Policy())))
-    return table("commands,calls of each caller,timeout,circuit breaker,cache", rows)
+    return table("commands,rate limit per caller,timeout,circuit breaker,cache", rows)
 
 
 def _policy(policy: Policy) -> Iterator[str]:
     yield "; ".join(map(_rate, policy.rates)) or "unlimited"
-    yield f"{policy.timeout_s:g} s" if policy.timeout_s else "its own"
+    yield f"{policy.timeout_s:g} s" if policy.timeout_s else "set by the command"
     breaker = policy.breaker
     cache = policy.cache
     yield f"opens for {breaker.open_s:g} s after {breaker.failures} failures" if breaker else "none"
@@ -209,7 +216,7 @@ def _policy(policy: Policy) -> Iterator[str]:
 
 def _rate(limit: RateLimit) -> str:
     shared_by = "" if limit.key == "caller" else f", shared by the {limit.key}"
-    return f"{limit.rate}, {limit.burst:,} at once{shared_by}"
+    return f"{limit.rate}, burst of {limit.burst:,}{shared_by}"
 
 
 def _shares(label: str, labels: Iterable[str], used: Iterable[object]) -> Iterator[str]:
@@ -229,7 +236,7 @@ def _command(command: CommandSpec) -> list[str]:
     if command.pattern_reason:
         lines += ["", f"Pattern: {command.pattern}, because {command.pattern_reason}."]
     if command.batch_max < BATCH_MAX:
-        lines += ["", f"A batch can contain {command.batch_max} of these calls."]
+        lines += ["", f"A batch can contain at most {command.batch_max} of these calls."]
     for title, type_, description in (
         ("Request", command.input, ""),
         ("Reply", command.output, _docstring(command.output)),
@@ -315,11 +322,12 @@ def _bounds(field: dict[str, Any]) -> str:
 
 def _rights_page() -> str:
     introduction = (
-        "Each command declares a right. The server checks it before the parameters, on every transport and for each "
-        "item of a batch. A caller that may run a command can still be refused for what belongs to another person, or "
-        "in a workspace outside of its limit. See [Share a server](../how-to/access.md)."
+        "Each command requires a *right*, which the caller's role must grant. The server checks the right before it "
+        "validates the parameters, on every transport and for each item in a batch. A caller with the right can still "
+        "be refused if the request concerns something that another user owns, or a workspace that the caller may not "
+        "access. See [Share a server](../how-to/access.md)."
     )
-    callers = table("caller,who that is", ((name, text) for name, (text, _) in CALLERS.items()))
+    callers = table("caller,description", ((name, text) for name, (text, _) in CALLERS.items()))
     rights = table("right,roles", ((_code(right), ", ".join(sorted(roles))) for right, roles in ROLES.items()))
     rows = (
         (_code(each.name), each.right, *(_yes(_may_run(name, each)) for name in CALLERS))
@@ -345,19 +353,24 @@ def _may_run(caller: str, command: CommandSpec) -> bool:
 
 def _agents_page() -> str:
     introduction = (
-        "Hooks of these agents reach the server. An adapter in `src/claudebench/agents/` translates their events to "
-        "commands and the results to replies. This page shows what the adapters do; `scripts/test -m clients` checks "
-        "it in sessions of the real agents."
+        "This page shows which features ClaudeBench supports for each coding agent. Agents report their activity to "
+        "the server through hooks. An adapter in `src/claudebench/agents/` translates each hook event into a command, "
+        "and the result into a reply that the agent understands. `scripts/test -m clients` tests the adapters against "
+        "the real agents."
     )
     events = {agent: _events_by_command(agent, names.split()) for agent, names in AGENT_EVENTS.items()}
     support = [dict(_support(agent, names)) for agent, names in events.items()]
+    about_events = (
+        "The table shows which command handles each hook event. For any other event, the server records only its name "
+        "and size (`hook.event`)."
+    )
     columns = ",".join(["", *AGENT_EVENTS])
     commands = dict.fromkeys(command for names in events.values() for command in names)
     return _page(
         "Agents",
         introduction,
         table(columns, ((feature, *(each[feature] for each in support)) for feature in support[0])),
-        ["## Events", "", "The server records the name and the size of all other events (`hook.event`)."],
+        ["## Events", "", about_events],
         table(columns, ((_code(each), *(", ".join(n.get(each, ())) for n in events.values())) for each in commands)),
         ["## Presets", "", "A worker starts [unattended agents](../how-to/unattended-agents.md) with these options."],
         table("agent,options", ((agent, _code(preset.usual_options)) for agent, preset in PRESETS.items())),
@@ -394,12 +407,12 @@ def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, st
     terminal = HookSender(server=gemini.TERMINAL)
     yield "The guard asks the user in the agent's dialog", QUESTIONS[can_ask(headless), can_ask(terminal)]
     has_dialogs = "hook.permission_request" in events
-    yield "The agent's permission dialogs are also in the queue of questions", "yes" if has_dialogs else "no"
+    yield "The agent's permission dialogs also appear in the approval queue", "yes" if has_dialogs else "no"
     read = supports("hook.pre_tool", warnings=["slow"]), supports("hook.post_tool")  # Gemini reads them after the call
-    yield "The model reads warnings", "yes" if "yes" in read else "no"
-    yield "Subagents are told apart", "yes" if "hook.subagent_end" in events else "no"
-    yield "Context when a session begins", supports("hook.session_start", context="text")
-    yield "The next task when a turn ends", supports("hook.stop", offer="text")
+    yield "The model receives the guard's warnings", "yes" if "yes" in read else "no"
+    yield "Subagents are tracked separately", "yes" if "hook.subagent_end" in events else "no"
+    yield "The agent receives context when a session starts", supports("hook.session_start", context="text")
+    yield "The agent is offered the next task when a turn ends", supports("hook.stop", offer="text")
     yield "A preset for `claudebench work`", "yes" if agent.split(maxsplit=1)[0] in PRESETS else "no"
 
 
@@ -408,12 +421,13 @@ def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, st
 
 def _events_page() -> str:
     introduction = (
-        "Each change writes its event in the same atomic step. An event has `id` (its position in the log of the "
-        "workspace), `type`, `subject`, `actor`, `payload` and `time`, an optional `partitionKey`, and the trace "
-        "context of the request. Types that begin with `x.` are custom events: clients write them with `event.emit`, "
-        "and apps use `x.<app>.`. Every caller with the [right](rights.md) `read` receives all events of its "
-        "workspaces. On a shared server, an event that a caller caused also has `member`, which is `owner` for the "
-        "owner, and `machine`."
+        "Every change writes an event to its workspace's log, atomically with the change itself. Any caller with the "
+        "`read` [right](rights.md) can receive all events in the workspaces that it may access.\n\n"
+        "An event has an `id` (its position in the log), `type`, `subject`, `actor`, `payload`, `time`, an optional "
+        "`partitionKey`, and the request's trace context. On a shared server, `member` and `machine` identify the "
+        "caller that caused the event. For the server's owner, `member` is `owner`.\n\n"
+        "Types that begin with `x.` are custom events. Clients write them with `event.emit`. An app's event types "
+        "begin with `x.<app>.`."
     )
     paths = writers()
     types = [type_ for _, type_ in sorted(CATALOGUE.types.items())]
@@ -490,14 +504,15 @@ def _python_events(path: Path) -> set[str]:
 
 def _errors_page() -> str:
     introduction = (
-        "Every error has a field `data.outcome`. With `not_done`, the command changed nothing. With `done`, the change "
-        "was made. With `unknown`, the change or a part of it may have been made: the store did not answer, the server "
-        "failed, a handler of an app was cancelled, or a step failed after an earlier one had changed something. "
-        "Repeat such a call only with the same idempotency key, as the Python client does. "
-        "Over plain HTTP, errors are `application/problem+json` with the same `code` "
-        "and `outcome`; `POST /rpc` always returns status 200. The server rejects some requests before it reads the "
-        "command: with 403 (Host or Origin not allowed), 405 (method not allowed), 413 (body over 1 MiB) or 415 "
-        "(Content-Type is not JSON)."
+        "Every error has a `data.outcome` field that tells you whether the command took effect. `not_done` means that "
+        "nothing changed, and `done` means that the change was made.\n\n"
+        "`unknown` means that some or all of the change may have been made. This happens if the store does not "
+        "respond, the server fails, an app's handler is cancelled, or a command fails partway through. Retry such a "
+        "call only with the same idempotency key, as the Python client does.\n\n"
+        "`POST /rpc` returns command errors with HTTP status 200. Plain HTTP endpoints use the status in the table, "
+        "and an `application/problem+json` body with the same `code` and `outcome`.\n\n"
+        "The server rejects some requests before it reads the command, with status 403 (Host or Origin not allowed), "
+        "405 (method not allowed), 413 (body over 1 MiB) or 415 (Content-Type is not JSON)."
     )
     tree = ((_code(each.__name__), each.code, each.status, _docstring(each)) for each in errors.API_ERRORS)
     at_start = (
@@ -526,12 +541,14 @@ def _exits() -> Iterator[tuple[object, ...]]:
 
 def _settings_page() -> str:
     introduction = (
-        "A setting has the same name in every source. Sources, highest priority first: options of `claudebench up`, "
-        "variables of the environment, `config.toml` in your configuration directory (on Linux "
-        "`~/.config/claudebench/config.toml`), defaults. An unknown name is an error that suggests the nearest "
-        "setting. The server reads no settings from the working directory. `CLAUDEBENCH_URL` and "
-        "`CLAUDEBENCH_TOKEN_FILE` configure the client: the server that commands such as `claudebench task list` "
-        "connect to, and the token that they send. `claudebench config show` prints all settings and their sources."
+        "You can configure the server with options to `claudebench up`, with environment variables, or in "
+        "`config.toml` in your configuration directory (`~/.config/claudebench/config.toml` on Linux). Options "
+        "override variables, and variables override the file. `claudebench config show` prints each setting's value "
+        "and source.\n\n"
+        "An unknown setting causes an error that suggests the closest valid name. The server never reads settings "
+        "from the working directory.\n\n"
+        "Two more variables configure client commands such as `claudebench task list`. `CLAUDEBENCH_URL` selects the "
+        "server, and `CLAUDEBENCH_TOKEN_FILE` names the file with the token to send."
     )
     options = {each.name: each.opts[0] for each in command_line.load_all().commands["up"].params}
     rows = (
@@ -570,17 +587,20 @@ def _shown_default(name: str, default: object) -> str:
 
 def _metrics_page() -> str:
     introduction = (
-        "`GET /metrics` returns these metrics in the text format of Prometheus. The *scope* is how to combine "
-        "servers. With the scope *server*, each server reports its own part: add them up. With the scope *store*, all "
-        "servers of a store report the same number: take the maximum, such as `max without (instance) "
-        "(claudebench_tasks)`. They leave these metrics out while they do not reach the store, and until they have "
-        "read all workspaces. Histograms have the same buckets everywhere, so `histogram_quantile` works on sums."
+        "`GET /metrics` returns these metrics in the Prometheus text format. A metric's *scope* tells you how to "
+        "combine the values from several servers.\n\n"
+        "If the scope is *server*, each server reports only its own activity, so add the values up. Histograms have "
+        "the same buckets on all servers, so `histogram_quantile` works on their sums.\n\n"
+        "If the scope is *store*, all servers that share a store report the same value, so take the maximum: `max "
+        "without (instance) (claudebench_tasks)`. A server omits these metrics until it has read all workspaces, and "
+        "whenever it cannot reach the store."
     )
     rows = ((_code(each.name), each.kind, each.unit, _codes(each.labels), each.scope, each.help) for each in METRICS)
     views = ((_code(view.name), view.content, f"{view.bound_s:g} s") for view in (*RECORD_VIEWS, *VIEWS))
     about_views = (
-        "Only the store is always current. These views are copies of its data. `claudebench_view_lag_seconds` has the "
-        "lag of each, and `claudebench_view_bound_seconds` the one that is normal."
+        "A derived view is a copy of data from the store, and can lag behind it. `claudebench_view_lag_seconds` "
+        "reports each view's current lag. `claudebench_view_bound_seconds` reports the highest lag that is considered "
+        "normal."
     )
     return _page(
         "Metrics",
@@ -595,12 +615,15 @@ def _metrics_page() -> str:
 
 def _keys_page() -> str:
     introduction = (
-        "The server uses only these keys of the store. The name of a key is `cb:{workspace}:` and a tail from this "
-        "table. The braces around the workspace are part of the name: they form the hash tag that keeps a workspace in "
-        "one slot of a cluster. The braces in a tail are placeholders: `{n}` is the number of a task, `{i}` an "
-        "instance, `{sig}` a sorted list of roles, `{status}` a status or `all`, and `{order}` a sort order. *rank* is "
-        "(100 - priority) * 2^46 + n: tasks with the highest priority come first, then the oldest. The tails of apps "
-        "begin with `x:<app>:`."
+        "This page lists every key that the server uses in the store (Valkey or Redis). A key's full name is "
+        "`cb:{workspace}:` followed by the *tail* in the table, such as `cb:{shop}:task:17`. The braces around the "
+        "workspace are literal: they form the hash tag that keeps a workspace in one Cluster slot. *Global* keys "
+        "belong to no workspace, and begin with `cb:{_}:`. An app's tails begin with `x:<app>:`.\n\n"
+        "Braces in a tail mark placeholders. `{n}` is a task number, `{i}` an instance or agent session, `{sig}` a "
+        "sorted list of required roles, `{status}` a task status or `all`, and `{order}` a sort order.\n\n"
+        "In the descriptions, `a -> b` is a hash's field and value, or a sorted set's member and score. Times are in "
+        "milliseconds. A task's *rank* is `(100 - priority) * 2^46 + n`, which sorts tasks by highest priority and "
+        "then oldest first. The [glossary](../glossary.md) explains the other terms."
     )
     rows = (
         (_code(each.name), _code(each.tail), each.type, each.meaning.replace("<", "&lt;")) for each in KEYS.values()
@@ -613,10 +636,11 @@ def _keys_page() -> str:
 
 def _scripts_page() -> str:
     introduction = (
-        "Each Lua script makes one change atomically: it checks the current state, changes it and writes the event. "
-        "The header of the file declares its keys and arguments, and is checked when the script is loaded. "
-        "`claudebench server scripts` shows each script's hash, number of calls and latency on a running server. "
-        "*Parts* are shared code that is included in the scripts that list them under *uses*."
+        "The server changes the store through Lua scripts. A script checks the current state, changes it and writes "
+        "the event, all atomically. Each script's header declares its keys and arguments, and is validated when the "
+        "script is loaded. `claudebench server scripts` shows each script's hash, call count and latency on a running "
+        "server.\n\n"
+        "[Parts](#parts) are shared Lua libraries. A script includes a part by listing it under *uses*."
     )
     ordered = sorted(SCRIPTS, key=lambda script: script.title)
     parts = {path: _source(path) for path in sorted(SOURCE.rglob("*.lua")) if path.parent.name != "scripts"}
@@ -634,7 +658,7 @@ def _scripts_page() -> str:
         introduction,
         *map(_script, ordered),
         ["## Parts", "", *table("part,description,condition,needs and uses", part_rows)],
-        ["## Scripts of apps", "", APP_SCRIPTS],
+        ["## App scripts", "", APP_SCRIPTS],
     )
 
 
@@ -714,9 +738,9 @@ RULE_TOPICS = {  # the files of the built-in rules, in the order of the page
     "claudebench": "ClaudeBench and the settings of agents",
 }
 UNCHECKED = (
-    "The guard cannot judge these parts, nor the arguments of an unknown program that look like a command. In the mode "
-    "`standard`, it allows them with a warning. In the mode `strict`, it returns *ask* with the rule id `unchecked`. "
-    "For Nushell code, it returns *ask* in both modes."
+    "The guard cannot analyse the constructs below. Nor can it tell whether an unknown program will run arguments "
+    "that look like a command. In `standard` mode, it allows such calls with a warning. In `strict` mode, it returns "
+    "*ask* with the rule id `unchecked`. For Nushell code, it returns *ask* in both modes."
 )
 EMBEDDED_CODE = "... code ..."  # replaced by the reasons of the modules that read embedded code
 PATH_CLASSES = "list of path classes"
@@ -725,7 +749,7 @@ _COMMENT = re.compile(r"^    (\w+): [^#\n]+?  # (.*)$", re.MULTILINE)
 
 
 def _rules_page() -> str:
-    introduction = "The tables and keys of a rule file, the path classes, and the built-in rules of the guard."
+    introduction = "This page describes the guard's rule file format, its path classes and its built-in rules."
     declared = (
         (SOURCE / "guard" / "paths" / "path_classes.py")
         .read_text(encoding="utf-8")
@@ -742,7 +766,7 @@ def _rules_page() -> str:
         [
             "## Built-in rules",
             "",
-            "Each rule covers more than its example. `claudebench guard rules show ID` prints all of it.",
+            "The tables show one example per rule. `claudebench guard rules show ID` prints a rule's full definition.",
         ],
         *(block for name, topic in RULE_TOPICS.items() for block in _rule_topic(name, topic)),
         ["## Built-in rules for shared checkouts", "", SHARED_RULES],
@@ -750,7 +774,7 @@ def _rules_page() -> str:
         *(block for name in pack_names() for block in _rule_pack(name)),
         ["## Uncertain commands", "", "The guard returns *ask* with the rule id `unsure` in these cases:"],
         _doubts("mark_uncertain"),
-        ["It denies a line that it has not read to its end, because the rest may have a command that is denied:"],
+        ["The guard denies a line that it cannot read to the end, because the rest could hide a forbidden command:"],
         _doubts("mark_partial"),
         ["## Unchecked commands", "", UNCHECKED],
         _doubts("mark_unchecked", "unchecked_if_uncertain"),
@@ -763,7 +787,8 @@ def _rule_topic(name: str, topic: str) -> Iterator[Iterable[str]]:
 
 
 def _rule_pack(name: str) -> Iterator[Iterable[str]]:
-    yield [f"## Rule pack `{name}`", "", f"For {pack_description(name)}. `claudebench guard packs enable {name}`"]
+    description = f"Rules for {pack_description(name)}. Enable them with `claudebench guard packs enable {name}`."
+    yield [f"## Rule pack `{name}`", "", description]
     yield _described_rules(f"packs/{name}")
 
 
@@ -814,10 +839,10 @@ def _key_type(type_: Any) -> str:
 
 def _cli_page() -> str:
     introduction = (
-        "On a terminal, results are printed as tables; in a pipe, as lines with tab-separated columns. With `--json`, "
-        "the output is the JSON reply of the server. Errors are printed to stderr as one line, and set the "
-        "[exit code](errors.md#exit-codes-of-the-command-line). To complete commands and options in bash, zsh or "
-        "fish, run `claudebench config completion`."
+        "Commands print tables to a terminal, and tab-separated lines to a pipe. With `--json`, they print the "
+        "server's JSON reply. A command that fails prints one line to stderr and returns a non-zero [exit "
+        "code](errors.md#exit-codes-of-the-command-line). To set up tab completion in bash, zsh or fish, run "
+        "`claudebench config completion`."
     )
     found = list(_command_lines(command_line.load_all(), PROGRAM_NAME))
     rows = Counter(_option(each, command) for _, command in found for each in _shown(command))
@@ -871,7 +896,7 @@ def _alerts_page() -> str:
 
 def _alert(alert: Alert) -> list[str]:
     summary = re.sub(r"{{ \$value.*?}}", "N", re.sub(r"{{ \$labels\.(\w+) }}", r"`\1`", alert.summary))
-    delay = "at once" if alert.pending_for == "0m" else f"after {alert.pending_for}"
+    delay = "immediately" if alert.pending_for == "0m" else f"after {alert.pending_for}"
     condition = ["```promql", alert.condition, "```"]
     return [
         f"## {alert.name}",
@@ -880,7 +905,7 @@ def _alert(alert: Alert) -> list[str]:
         "",
         alert.action,
         "",
-        f"{alert.severity.capitalize()}, {delay}.",
+        f"Severity: {alert.severity}. Fires {delay}.",
         "",
         *condition,
     ]

@@ -2,6 +2,10 @@
 
 A Lua file uses `k_<name>` or `k_<name>(parts)`, which is expanded when the file is loaded. The workspace is the hash
 tag, so all keys of a workspace are in one slot of a Redis Cluster.
+
+In the descriptions, `a -> b` is a hash's field and value, or a sorted set's member and score. A global key belongs to
+no workspace, and has `_` as its hash tag. In a tail, `{n}` is a task number, `{i}` an instance or agent session, and
+`{sig}` a sorted list of required roles.
 """
 
 from __future__ import annotations
@@ -55,339 +59,588 @@ KEYS: dict[str, Key] = {
             "meta",
             "meta7",
             "hash",
-            "seq, lastSweep, lastGap, graceFrom, expirySeen, expiryFrom, aging, reorder; postponed: no sweep is "
-            "expected before this time; schedulesMs: newest time "
-            "from which a run of a schedule was planned; lockTerm: the last term of a lock; questionSeq, answerSeq: "
-            "the last question and remembered answer; answerSalt: of their hashes; batchBytes: size of all batches; "
-            "deletedVersion: the highest version of deleted shared state; etcd:KIND: its last revision in the log; "
-            "floor, roleFloor: of new epochs, versions and terms; "
-            "run, runMs, fork: the store process, since when, and after which position; raisedRun: the last one that "
-            "skipped numbers; lossFrom, lossCertain: the last reported loss; test: tests can set the clock",
+            "The workspace's counters and bookkeeping. `seq`, `lockTerm`, `questionSeq`, `answerSeq`: the last task "
+            "number, lock term, question number and remembered answer number. `lastSweep`, `lastGap`, `graceFrom`, "
+            "`postponed`: timing of the sweep, which releases expired tasks. `expirySeen`, `expiryFrom`: used to "
+            "pause deletions after a clock jump. `aging`, `reorder`: how fast waiting tasks gain priority, and the "
+            "next task to re-sort. `schedulesMs`: the latest time from which a scheduled run was planned. "
+            "`answerSalt`: the salt for hashing answered calls. `batchBytes`: the size of all batches. "
+            "`deletedVersion`: the highest version of any deleted shared value. `etcd:KIND`: the last etcd revision "
+            "written to the log. `floor`, `roleFloor`: lower bounds for new epochs, versions and terms. `run`, "
+            "`runMs`, `fork`: the current store process, and the time and log position at which it took over. "
+            "`raisedRun`: the last store process for which numbers were skipped. `lossFrom`, `lossCertain`: the last "
+            "reported loss. `test`: lets tests set the clock.",
         ),
         Key(
             "loss",
             "loss",
             "hash",
-            "from a loss of changes until the operator accepts it: certain, 0 for a possible loss; from: the last "
-            "position before it; to: the last one known to be lost; atMs: when it was noticed; count: of losses",
+            "Data loss that the operator has not accepted yet. `certain`: 0 if the loss is only possible. `from`: the "
+            "last log position before the loss. `to`: the last position known to be lost. `atMs`: when the loss was "
+            "detected. `count`: the number of losses.",
         ),
         Key(
-            "writers", "writers", "hash", "witness of a server -> `run_id server ms` of its last check, until it stops"
+            "writers",
+            "writers",
+            "hash",
+            "The servers that write to the workspace, used to detect data loss: witness id -> `run_id server ms` of "
+            "the server's last check. A server's entry is removed when it stops.",
         ),
-        Key("fence", "meta6", "string", "`meta` of older schema versions, now a string to fence off their scripts"),
+        Key(
+            "fence",
+            "meta6",
+            "string",
+            "The name that `meta` had in older schemas. It holds a string so that older servers' scripts fail.",
+        ),
         Key(
             "format",
             "meta",
             "hash",
-            "under `_`: schema version; next: target of a migration; store: id of the store; "
-            "consensus: the engine of its servers; installation: its id in etcd",
+            "Global. The schema version. `next`: the version that a migration is moving to. `store`: the store's id. "
+            "`consensus`: the servers' consensus engine. `installation`: the store's id in etcd.",
         ),
         Key(
             "task",
             "task:{n}",
             "hash",
-            "doc (JSON, `text` first), row (state, MessagePack); result, error, description, arguments (JSON); "
-            "worker, since: last session; former: the one before it and when it had the task (MessagePack); agent: "
-            "epoch and session that a worker has started; progress, outputBytes, outputAfter: reports; halted: ms at "
-            "which a halt denied its agent a tool call; offered: ms of its last offer to a session; run: what its "
-            "program has reported (MessagePack). The `result` of a pending task is its question; inspected: epoch in "
-            "which its session was asked for the check",
+            "One task. `doc`: its definition (JSON, `text` first). `row`: its state (MessagePack). `result`, `error`, "
+            "`description`, `arguments`: JSON; for a pending task, `result` holds its question. `worker`, `since`: "
+            "the last session to work on it. `former`: the previous session and when it had the task (MessagePack). "
+            "`agent`: the epoch and session of the agent that a worker started. `progress`, `outputBytes`, "
+            "`outputAfter`: its progress and output reports. `halted`: when a halt blocked its agent. `offered`: when "
+            "it was last offered to a session. `run`: what its program reported (MessagePack). `inspected`: the epoch "
+            "in which its session was asked to run the check.",
         ),
-        Key("asking", "asking", "zset", "n -> n: the tasks that wait for a user's answer"),
-        Key("comments", "comments:{n}", "list", "comments on the task, newest first (JSON); at most 100"),
-        Key("ready", "ready:{sig}", "zset", "n -> rank: tasks that can be claimed and need the roles sig"),
-        Key("sigs", "sigs", "hash", "sig -> size of ready:sig"),
+        Key("asking", "asking", "zset", "Tasks that are waiting for a user's answer, by task number."),
+        Key("comments", "comments:{n}", "list", "The task's comments, newest first (JSON). At most 100."),
+        Key("ready", "ready:{sig}", "zset", "The queue of claimable tasks that require these roles: task -> rank."),
+        Key("sigs", "sigs", "hash", "The length of each `ready` queue: required roles -> number of tasks."),
         Key(
-            "stalled", "stalled:{sig}", "string", "whether the queue ready:sig was reported as stalled in the last hour"
+            "stalled",
+            "stalled:{sig}",
+            "string",
+            "Exists if this `ready` queue was reported as stalled in the last hour.",
         ),
-        Key("kinds", "kinds", "hash", "sig -> number of unfinished tasks that need it, without ''; at most 500"),
-        Key("memberkinds", "kinds:{member}", "hash", "the same for the tasks of a member; at most 50"),
-        Key("delayed", "delayed", "zset", "n -> ms until which a pending task is delayed"),
-        Key("denied", "denied:{sig}:{i}", "zset", "n -> rank: the tasks of ready:sig that i cannot claim for a while"),
-        Key("held", "held:{i}", "zset", "n -> rank: tasks reserved for i or in progress by i; its size is the load"),
-        Key("reserved", "reserved:{i}", "zset", "n -> rank: the pending tasks of held:i"),
-        Key("placed", "placed", "zset", "n -> ms at which the scheduler reserved the task; `task.assign` is not in it"),
-        Key("labelled", "labelled:{label}", "zset", "n -> n: all tasks with this label"),
-        Key("children", "children:{n}", "zset", "n -> n: all tasks with the parent n"),
-        Key("own", "own:{i}", "zset", "n -> n: all tasks whose owner is i, finished ones included"),
-        Key("lease", "lease", "zset", "n -> ms at which the lease of a task expires"),
-        Key("alive", "alive", "zset", "i -> ms at which i is declared offline unless it sends a heartbeat"),
-        Key("offline", "offline", "zset", "i -> ms at which i went offline"),
+        Key(
+            "kinds",
+            "kinds",
+            "hash",
+            "The number of unfinished tasks for each non-empty set of required roles. At most 500 sets.",
+        ),
+        Key("memberkinds", "kinds:{member}", "hash", "Like `kinds`, but for one member's tasks. At most 50 sets."),
+        Key("delayed", "delayed", "zset", "Delayed tasks: task -> when its delay ends."),
+        Key(
+            "denied", "denied:{sig}:{i}", "zset", "Ready tasks that this instance may not claim for now: task -> rank."
+        ),
+        Key(
+            "held",
+            "held:{i}",
+            "zset",
+            "Tasks that this instance has reserved or in progress: task -> rank. Their number is the instance's load.",
+        ),
+        Key("reserved", "reserved:{i}", "zset", "Pending tasks that are reserved for this instance: task -> rank."),
+        Key(
+            "placed",
+            "placed",
+            "zset",
+            "Reservations made by the scheduler, not by `task.assign`: task -> when it was reserved.",
+        ),
+        Key("labelled", "labelled:{label}", "zset", "All tasks with this label, by task number."),
+        Key("children", "children:{n}", "zset", "This task's subtasks, by task number."),
+        Key("own", "own:{i}", "zset", "All tasks that this instance owns, including finished ones, by task number."),
+        Key("lease", "lease", "zset", "Task leases: task -> when its lease expires."),
+        Key("alive", "alive", "zset", "Heartbeat deadlines: instance -> when it will be declared offline."),
+        Key("offline", "offline", "zset", "Offline instances: instance -> when it went offline."),
         Key(
             "inst",
             "inst:{i}",
             "hash",
-            "doc, roles, capacity, deadAfterMs, beatingMs, incarnation, bootId, offline; plan: its todos in short; "
-            "released: the tasks that it lost when it went offline; slow: see place.lua; "
-            "pause, claims: see set_pause.lua",
+            "One instance's registration and liveness: `doc`, `roles`, `capacity`, `deadAfterMs`, `beatingMs`, "
+            "`incarnation`, `bootId`, `offline`. `plan`: a summary of its todos. `released`: the tasks that it lost "
+            "by going offline. `slow`: set if it ignored a reservation. `pause`, `claims`: why it is paused, and "
+            "whether it still claims tasks.",
         ),
-        Key("work", "work:{i}", "hash", "of a session: task, givenBack, startedFor, offered, keepGoing; kept 7 days"),
-        Key("memory", "memory:{i}", "list", "what a session did, newest first (JSON); at most 100, kept for 7 days"),
-        Key("unread", "unread:{i}", "list", "messages for a session, oldest first (JSON); at most 20, kept for 7 days"),
-        Key("todos", "todos:{i}", "hash", "id -> todo of instance i (MessagePack); at most 1,000, kept for 7 days"),
-        Key("todolists", "todolists", "zset", "i -> ms of the last change of todos:i; at most 1,000"),
-        Key("sessions", "sessions", "hash", "id that an agent gave its session -> the instance of the session"),
-        Key("agents", "agents", "hash", "agent -> number of its newest session"),
+        Key(
+            "work",
+            "work:{i}",
+            "hash",
+            "An agent session's tasks. `task`, `givenBack`, `offered`: the last task that it worked on, released and "
+            "was offered. `startedFor`: the task for which a worker started it. `keepGoing`: whether it takes further "
+            "tasks. Kept for 7 days.",
+        ),
+        Key("memory", "memory:{i}", "list", "What a session did, newest first (JSON). At most 100, kept for 7 days."),
+        Key(
+            "unread",
+            "unread:{i}",
+            "list",
+            "A session's unread messages, oldest first (JSON). At most 20, kept for 7 days.",
+        ),
+        Key(
+            "todos",
+            "todos:{i}",
+            "hash",
+            "An instance's todos: id -> todo (MessagePack). At most 1,000, kept for 7 days.",
+        ),
+        Key("todolists", "todolists", "zset", "Todo lists: instance -> when its todos last changed. At most 1,000."),
+        Key("sessions", "sessions", "hash", "Agent sessions: the agent's own session id -> instance."),
+        Key("agents", "agents", "hash", "Counters for session names: agent -> its newest session's number."),
         Key(
             "session",
             "session:{i}",
             "hash",
-            "id, details (JSON), process, startedBy, runs, started, ended; state, activity, since, seen, calling, "
-            "checkout, repository: from hooks; idleAfter: the prompt after whose turn it can be woken",
+            "One agent session: `id`, `details` (JSON), `process`, `startedBy`, `runs`, `started`, `ended`. Hooks "
+            "report its current activity in `state`, `activity`, `since`, `seen`, `calling`, `checkout` and "
+            "`repository`. `idleAfter`: the prompt that the session finished before it became idle and could be "
+            "woken.",
         ),
-        Key("subagents", "subagents:{i}", "hash", "id of a subagent -> its instance; at most 1,000"),
-        Key("recent", "recent", "zset", "i -> ms at which session i was last active; at most 10,000, kept for 30 days"),
+        Key("subagents", "subagents:{i}", "hash", "A session's subagents: subagent id -> instance. At most 1,000."),
         Key(
-            "lookup", "lookup", "hash", "under `_`: `session ID` -> workspace, `call ID` -> the session of a tool call"
+            "recent",
+            "recent",
+            "zset",
+            "Recent sessions: session -> when it was last active. At most 10,000, kept for 30 days.",
         ),
-        Key("numbers", "numbers", "hash", "under `_`: `agent NAME`, `question` or `answer` -> its last number"),
-        Key("lookupage", "lookupage", "zset", "under `_`: field of lookup -> ms at which it expires; at most 100,000"),
-        Key("processes", "processes:{host}", "hash", "under `_`: session -> its process on this host; at most 1,000"),
-        Key("ls", "ls:{status}:{order}", "zset", "n -> sort value"),
-        Key("waits", "waits:{n}", "set", "tasks that wait for n to complete; at most 1,000 together with stuck:n"),
-        Key("stuck", "stuck:{n}", "set", "tasks that are blocked because n failed, or was cancelled or deleted"),
-        Key("freeing", "freeing", "set", "tasks whose dependents are not all updated yet"),
-        Key("done", "done", "string", "bit n: task n is completed, even if it was deleted since"),
-        Key("imported", "imported", "hash", "hash of the text of an imported item -> its task; at most 200,000"),
-        Key("dead", "dead", "zset", "n -> ms: tasks that failed too often"),
-        Key("finished", "finished", "zset", "n -> ms: finished tasks by their end; at most 200,000"),
-        Key("idem", "idem", "hash", "idempotency key -> fingerprint and reply (MessagePack); kept for up to a day"),
-        Key("idemage", "idemage", "zset", "idempotency key -> ms at which it expires; at most 1,000,000"),
-        Key("ev", "ev", "stream", "the event log of the workspace"),
-        Key("groups", "groups", "hash", "consumer group -> partitions, 0 if it stores its own position; at most 32"),
+        Key(
+            "lookup",
+            "lookup",
+            "hash",
+            "Global. An index of agents' ids: `session ID` -> the session's workspace, and `call ID` -> the session "
+            "that made the tool call.",
+        ),
+        Key(
+            "numbers",
+            "numbers",
+            "hash",
+            "Global. Counters: `agent NAME`, `question` or `answer` -> last number issued.",
+        ),
+        Key("lookupage", "lookupage", "zset", "Global. When each `lookup` entry expires. At most 100,000."),
+        Key(
+            "processes",
+            "processes:{host}",
+            "hash",
+            "Global. The agent processes on this host: session -> process. At most 1,000.",
+        ),
+        Key("ls", "ls:{status}:{order}", "zset", "An index for listing tasks: task -> sort value."),
+        Key(
+            "waits",
+            "waits:{n}",
+            "set",
+            "Tasks that are waiting for this task to complete. At most 1,000, including those in `stuck`.",
+        ),
+        Key(
+            "stuck", "stuck:{n}", "set", "Tasks that are blocked because this task failed, or was cancelled or deleted."
+        ),
+        Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),
+        Key("done", "done", "string", "A bitmap. Bit n is set if task n was completed, even if it was later deleted."),
+        Key("imported", "imported", "hash", "Imported tasks: hash of the item's text -> task. At most 200,000."),
+        Key("dead", "dead", "zset", "Dead-lettered tasks, which failed too often: task -> when it failed."),
+        Key("finished", "finished", "zset", "Finished tasks: task -> when it finished. At most 200,000."),
+        Key(
+            "idem",
+            "idem",
+            "hash",
+            "Stored replies: idempotency key -> request fingerprint and reply (MessagePack). Kept for up to a day.",
+        ),
+        Key("idemage", "idemage", "zset", "When each idempotency key expires. At most 1,000,000."),
+        Key("ev", "ev", "stream", "The workspace's event log."),
+        Key(
+            "groups",
+            "groups",
+            "hash",
+            "Consumer groups: name -> number of partitions, or 0 if the group stores its own position. At most 32.",
+        ),
         Key(
             "group",
             "group:{name}:{p}",
             "hash",
-            "cursor of a partition: pos, holder, fence, untilMs, epoch, live, activeMs",
+            "A consumer group's position in one partition (`pos`), and the lease on that partition (`holder`, "
+            "`fence`, `untilMs`, `epoch`, `live`, `activeMs`).",
         ),
-        Key("holders", "holders:{name}", "zset", "consumer -> ms until which it is a member of the group"),
-        Key("suspended", "suspended:{name}", "zset", "suspended consumer -> ms until which it gets no partitions"),
-        Key("gaps", "gaps", "hash", "group:p -> `from to`: events that were trimmed before the group had read them"),
-        Key("letters", "dead_events:{name}", "hash", "event id -> partition and dead letter (JSON)"),
-        Key("letterage", "dead_events_age:{name}", "zset", "event id -> ms of the dead letter; at most 10,000"),
-        Key("lettermeta", "dead_events_meta:{name}", "hash", "seq: last retry; dropped, untold, toldMs"),
-        Key("retrying", "retrying:{name}", "hash", "event id!seq -> dead letter to deliver again; at most 10,000"),
-        Key("retries", "retry:{name}:{p}", "zset", "event id!seq -> seq: the retries of a partition in order"),
-        Key("evmeta", "evmeta", "hash", "trimmed: the last id removed from ev; largeBytes; max: the limit in tests"),
+        Key("holders", "holders:{name}", "zset", "A group's consumers: consumer -> when its membership expires."),
         Key(
-            "limits", "limits", "zset", "quota -> ms at which its token bucket is full; at most 100,000, kept for a day"
+            "suspended",
+            "suspended:{name}",
+            "zset",
+            "A group's suspended consumers: consumer -> when it may get partitions again.",
         ),
-        Key("limitowner", "limit_owner", "string", "process and number of the owner that decides about rate limits"),
-        Key("role", "role:{name}", "hash", "owner, term, untilMs, leaseMs of a role lease; the term only increases"),
+        Key(
+            "gaps",
+            "gaps",
+            "hash",
+            "Events that were trimmed before a group read them: `group:partition` -> the range `from to`.",
+        ),
+        Key(
+            "letters",
+            "dead_events:{name}",
+            "hash",
+            "A group's dead letters: event id -> partition and dead letter (JSON).",
+        ),
+        Key("letterage", "dead_events_age:{name}", "zset", "When each dead letter was written. At most 10,000."),
+        Key(
+            "lettermeta",
+            "dead_events_meta:{name}",
+            "hash",
+            "A group's dead letter counters. `seq`: the last retry number. `dropped`: how many dead letters were "
+            "deleted to stay within the limit. `untold`, `toldMs`: how many of those are not reported yet, and when "
+            "the last report was.",
+        ),
+        Key(
+            "retrying",
+            "retrying:{name}",
+            "hash",
+            "Dead letters waiting to be redelivered: `event id!retry number` -> dead letter. At most 10,000.",
+        ),
+        Key("retries", "retry:{name}:{p}", "zset", "One partition's `retrying` entries, by retry number."),
+        Key(
+            "evmeta",
+            "evmeta",
+            "hash",
+            "The event log's bookkeeping. `trimmed`: the last event id removed. `largeBytes`: the total size of large "
+            "events. `max`: the log's length limit in tests.",
+        ),
+        Key(
+            "limits",
+            "limits",
+            "zset",
+            "Rate limit state: quota -> when its token bucket will be full again. At most 100,000, kept for a day.",
+        ),
+        Key(
+            "limitowner", "limit_owner", "string", "The process that makes rate limit decisions, and its owner number."
+        ),
+        Key(
+            "role",
+            "role:{name}",
+            "hash",
+            "The lease on a role that one process holds at a time, such as leader: `owner`, `term`, `untilMs`, "
+            "`leaseMs`. The term never decreases.",
+        ),
         Key(
             "component",
             "component:{name}",
             "hash",
-            "component: strategy, epoch, phase, target, former, reason, sinceMs",
+            "A component's active strategy and switchover state: `strategy`, `epoch`, `phase`, `target`, `former`, "
+            "`reason`, `sinceMs`.",
         ),
-        Key("members", "members:{name}", "zset", "process -> ms until which it is a member; at most 1,000"),
-        Key("statuses", "places:{name}", "hash", "process -> `epoch state error`: the member status"),
+        Key(
+            "members",
+            "members:{name}",
+            "zset",
+            "The processes that run this component: process -> when its membership expires. At most 1,000.",
+        ),
+        Key(
+            "statuses",
+            "places:{name}",
+            "hash",
+            "This component's status in each process: process -> `epoch state error`.",
+        ),
         Key(
             "wake",
             "wake",
             "channel",
-            "the roles sig of each task that becomes ready, or `instance i` for a reserved one",
+            "Wakes waiting workers when a task becomes ready. The message is the task's required roles, or `instance "
+            "ID` if the task is reserved.",
         ),
-        Key("live", "live", "channel", "each new event, while events use the distributed strategy"),
-        Key("push", "push:{process}", "channel", "messages between the notifier and the processes that handle events"),
+        Key("live", "live", "channel", "Broadcasts each new event while event delivery uses the distributed strategy."),
+        Key("push", "push:{process}", "channel", "Messages between the notifier and the processes that handle events."),
         Key(
             "quotas",
             "quotas:{process}",
             "channel",
-            "messages between the process that decides about rate limits and the others",
+            "Messages between the process that makes rate limit decisions and the other processes.",
         ),
-        Key("marker", "marker", "string", "written before each `WAIT`, if replicas confirm changes"),
-        Key("sent", "sent:{writer}", "string", "the last sequence number of this writer; kept for a day"),
-        Key("audit", "audit", "hash", "seq, id, mac, key of the last row in SQL; from:<row> -> key since this row"),
-        Key("auditkeys", "auditkeys", "set", "under `_`: the ids of all audit keys of this store"),
-        Key("webhooks", "webhooks", "zset", "id -> number of the webhook; at most 16"),
+        Key("marker", "marker", "string", "Written before each `WAIT` when `--confirm-replicas` is set."),
+        Key("sent", "sent:{writer}", "string", "This writer's last sequence number. Kept for a day."),
+        Key(
+            "audit",
+            "audit",
+            "hash",
+            "The head of the audit chain. `seq`, `id`, `mac`, `key`: the last audit row in SQL. `from:ROW`: the audit "
+            "key in use from that row on.",
+        ),
+        Key("auditkeys", "auditkeys", "set", "Global. The ids of all audit keys used with this store."),
+        Key("webhooks", "webhooks", "zset", "The workspace's webhooks: id -> webhook number. At most 16."),
         Key(
             "webhook",
             "webhook:{id}",
             "hash",
-            "doc, createdMs; secret; former: old secret, valid until formerMs; off, offMs; "
-            "noticeMs: time of the last notice; coveredMs: of the newest question in a notice",
+            "One webhook: `doc`, `createdMs`, `secret`. `former`, `formerMs`: the previous secret and when it "
+            "expires. `off`, `offMs`: why and when the webhook was disabled. `noticeMs`: when it last sent a notice. "
+            "`coveredMs`: the time of the newest question included in a notice.",
         ),
-        Key("webhookmeta", "webhooks_meta", "hash", "seq: the last id; version: the position of the last change"),
-        Key("schedules", "schedules", "zset", "name -> ms of the next run, inf while it is paused; at most 1,000"),
+        Key(
+            "webhookmeta",
+            "webhooks_meta",
+            "hash",
+            "Webhook counters. `seq`: the last webhook number. `version`: the log position of the last change.",
+        ),
+        Key(
+            "schedules",
+            "schedules",
+            "zset",
+            "Schedules: name -> time of the next run, or `inf` while paused. At most 1,000.",
+        ),
         Key(
             "schedule",
             "schedule:{name}",
             "hash",
-            "spec, task (JSON); version, createdMs, createdBy; last: number of its last task; problem",
+            "One schedule: `spec` and `task` (JSON), `version`, `createdMs`, `createdBy`. `last`: the last task that "
+            "it created. `problem`: why it cannot run.",
         ),
-        Key("schedulehistory", "schedule_history:{name}", "list", "its runs, newest first (JSON); at most 100"),
+        Key(
+            "schedulehistory", "schedule_history:{name}", "list", "A schedule's runs, newest first (JSON). At most 100."
+        ),
         Key(
             "pause",
             "pause",
             "hash",
-            "under `_`: reason, sinceMs while deliveries are paused; skippedMs; place: identity of the data directory",
+            "Global. Whether event delivery is paused. `reason`, `sinceMs`: set during a pause. `skippedMs`: when the "
+            "backlog was last skipped. `place`: the data directory's identity, used to detect a copy.",
         ),
         Key(
             "halts",
             "halts",
             "hash",
-            "under `_`: halted workspace or `*`, after `member/` for a member's own agents -> `ms[:person] reason`",
+            "Global. Active halts: scope -> `ms[:user] reason`. The scope is a workspace, or `*` for all. It has the "
+            "prefix `member/` if only that member's agents are halted.",
         ),
-        Key("haltends", "halt_ends", "hash", "under `_`: field of `halts` -> ms at which a user ended this halt"),
+        Key(
+            "haltends", "halt_ends", "hash", "Global. Ended halts: scope, as in `halts` -> when a user ended the halt."
+        ),
         Key(
             "haltevents",
             "halt_events",
             "list",
-            "under `_`: events (JSON) of halts and members that servers still have to write to the logs; at most 1,000",
+            "Global. Events about halts and members (JSON) that have not been written to the event logs yet. At most "
+            "1,000.",
         ),
         Key(
             "usage",
             "usage:{scope}",
             "hash",
-            "under `_`, of a day or of `workspace task`: group (JSON), `*` for all, or `=member` -> counts "
-            "(MessagePack); about 10,000, kept for 90 days",
+            "Global. Token usage for one day or one task (`workspace task`): group -> counts (MessagePack). The group "
+            "is a JSON value, `*` for the total, or `=member` for a member's total. Up to about 10,000 groups, kept "
+            "for 90 days.",
         ),
         Key(
             "usageseen",
             "usage_seen:{member}:{day}",
             "hash",
-            "under `_`: `agent id` of a request to a model -> its counts; at most 200,000, kept for 10 days",
+            "Global. Model requests that have already been counted: `agent id` -> counts. At most 200,000, kept for "
+            "10 days.",
         ),
-        Key("usagelimits", "usage_limits", "hash", "under `_`: `member agent minutes` -> limit (JSON); at most 1,000"),
-        Key("budgets", "budgets", "hash", "under `_`: `member/task` or `member/day` -> amount; no member: operators"),
-        Key("budget", "budget:{name}", "hash", "under `_`: raised limit and given notices of a day or task; 90 days"),
-        Key("people", "people", "hash", "under `_`: member -> role, workspaces and hashes of tokens; at most 1,000"),
+        Key(
+            "usagelimits",
+            "usage_limits",
+            "hash",
+            "Global. Agents' usage limits: `member agent minutes` -> limit (JSON). At most 1,000.",
+        ),
+        Key(
+            "budgets",
+            "budgets",
+            "hash",
+            "Global. Configured budgets: `member/task` or `member/day` -> amount. Budgets set by operators have no "
+            "member.",
+        ),
+        Key(
+            "budget",
+            "budget:{name}",
+            "hash",
+            "Global. One day's or task's budget state: its raised limit, and the notices already given. Kept for 90 "
+            "days.",
+        ),
+        Key(
+            "people",
+            "people",
+            "hash",
+            "Global. A shared server's members: name -> role, workspaces and token hashes. At most 1,000.",
+        ),
         Key(
             "circuits",
             "circuits",
             "hash",
-            "name -> circuit (MessagePack): state, failures, openings, times, running probes; at most 1,000",
+            "Circuit breakers: name -> state, failure and opening counts, times and running probes (MessagePack). At "
+            "most 1,000.",
         ),
-        Key("circuitage", "circuits_age", "zset", "name -> ms from which the circuit can be forgotten to make room"),
-        Key("circuitmeta", "circuits_meta", "hash", "changes: number of the last change; seenMs, backMs: clock"),
-        Key("circuitchanges", "circuit_changes", "channel", "each change of a circuit (MessagePack), with its number"),
+        Key("circuitage", "circuits_age", "zset", "When each circuit may be deleted to make room for others."),
+        Key(
+            "circuitmeta",
+            "circuits_meta",
+            "hash",
+            "Circuit bookkeeping. `changes`: the last change's number. `seenMs`, `backMs`: the store clock's last "
+            "reading, and how far it has been set back in total.",
+        ),
+        Key(
+            "circuitchanges",
+            "circuit_changes",
+            "channel",
+            "Broadcasts each circuit change with its number (MessagePack).",
+        ),
         Key(
             "setlimits",
             "set_limits",
             "hash",
-            "under `_`: `workspace command` -> rate limit that replaces the declared ones; version; at most 10,000",
+            "Global. Rate limits that override the defaults: `workspace command` -> limit. Also has a `version` "
+            "field. At most 10,000.",
         ),
         Key(
             "leases",
             "leases",
             "zset",
-            "files that sessions are changing: repository, path, checkout and session, separated by null characters, "
-            "-> 0; at most 20,000. A session of another workspace is called `i in workspace`",
+            "File leases: the files that sessions are changing. Each entry joins the repository, path, checkout and "
+            "session with null characters, and has the score 0. A session from another workspace is written as "
+            "`SESSION in WORKSPACE`. At most 20,000.",
         ),
         Key(
             "leased",
             "leased:{i}",
             "zset",
-            "repository, path and checkout of each file that session i has leased -> ms; at most 1,000",
+            "The files that this session has leased: repository, path and checkout -> time. At most 1,000.",
         ),
         Key(
             "awaited",
             "awaited:{i}",
             "zset",
-            "files that i was denied, as in leased:{i} -> ms; at most 20, kept for a day",
+            "The files for which this session was denied a lease, in the format of `leased`. At most 20, kept for a "
+            "day.",
         ),
         Key(
             "authors",
             "authors",
             "zset",
-            "ms of the start of an ended lease and its entry of `leases`, separated by a null character -> ms of its "
-            "end; the newest 2,000, kept for 30 days after the last one",
+            "Past file leases. Each entry joins the start time and the `leases` entry with a null character, and its "
+            "score is the end time. The newest 2,000 are kept, until 30 days after the last lease ended.",
         ),
         Key(
             "leasepaths",
             "lease_paths",
             "zset",
-            "absolute path and entry of `leases`, separated by a null character -> 0",
+            "An index of file leases by path. Each entry joins the absolute path and the `leases` entry with a null "
+            "character, and has the score 0.",
         ),
-        Key("active", "active", "zset", "i -> ms until which session i is active"),
+        Key("active", "active", "zset", "Active sessions: session -> when it stops counting as active."),
+        Key("workplace", "workplace:{place}", "zset", "Like `active`, but for one checkout or repository."),
         Key(
-            "workplace",
-            "workplace:{place}",
+            "destroyed",
+            "destroyed",
             "zset",
-            "i -> ms until which session i is active in a checkout or repository",
+            "Tool calls that destroyed work: time and details (`ms JSON`) -> call number. At most 20, kept for a day.",
         ),
-        Key("destroyed", "destroyed", "zset", "`ms JSON` of a call that destroyed work -> its number; 20, for a day"),
-        Key("questions", "questions", "zset", "id of an open question -> ms at which it was asked"),
+        Key("questions", "questions", "zset", "Open approval questions: id -> when it was asked."),
         Key(
             "question",
             "question:{id}",
             "hash",
-            "call (JSON), actor, member, session, state, reason; callHash, sessionHash, alwaysHash: of the calls that "
-            "an answer covers; answer, answeredMs, remembered: of a user; kept for a day after the answer",
+            "One approval question: `call` (JSON), `actor`, `member`, `session`, `state`, `reason`. `callHash`, "
+            "`sessionHash`, `alwaysHash`: identify the calls that an answer covers. `answer`, `answeredMs`, "
+            "`remembered`: the user's answer. Kept for a day after the answer.",
         ),
-        Key("asked", "asked:{i}", "hash", "hash of a call of session i -> its question"),
+        Key("asked", "asked:{i}", "hash", "This session's questions: hash of the tool call -> question."),
         Key(
             "answered",
             "answered:{i}",
             "list",
-            "answered questions of i of which it has not read yet; at most 20, kept for a day",
+            "Questions whose answers this session has not read yet. At most 20, kept for a day.",
         ),
         Key(
             "answers",
             "answers:{i}",
             "hash",
-            "hash of calls -> the remembered answer for session i, at most 1,000; for all sessions if i is empty",
+            "This session's remembered answers: hash of the calls covered -> answer. At most 1,000. If `{i}` is "
+            "empty, the answers apply to all sessions.",
         ),
-        Key("remembered", "remembered", "hash", "id -> remembered answer (JSON); at most 10,000"),
-        Key("locks", "locks", "hash", "name -> `holder term lease_ms`; at most 10,000"),
-        Key("lockage", "locks_age", "zset", "name of a lock -> ms at which its lease ends"),
+        Key("remembered", "remembered", "hash", "All remembered answers: id -> answer (JSON). At most 10,000."),
+        Key("locks", "locks", "hash", "Held locks: name -> `holder term lease_ms`. At most 10,000."),
+        Key("lockage", "locks_age", "zset", "When each lock's lease expires."),
         Key(
             "votes",
             "votes",
             "zset",
-            "name of a vote -> ms of its deadline, later of its deletion; at most 10,000",
+            "All votes: name -> its deadline or, once it has ended, when it will be deleted. At most 10,000.",
         ),
-        Key("openvotes", "open_votes", "zset", "name of an open vote -> ms of its deadline"),
-        Key("vote", "vote:{name}", "hash", "state, votes, voters, most; value: the decision; =<value>: its votes"),
-        Key("voters", "voters:{name}", "hash", "voter -> its vote (JSON), empty without one; at most 1,000"),
-        Key("state", "state:{key}", "hash", "shared state: version; document: a value, or those of sites; siblings"),
-        Key("statekeys", "state_keys", "zset", "key of the shared state -> 0; at most 10,000"),
-        Key("servers", "servers", "hash", "under `_`: name of a running server -> its entry (JSON)"),
-        Key("logins", "logins", "list", "under `_`: SHA-256 of the unused codes of `claudebench open`; at most 100"),
-        Key("serverage", "servers_age", "zset", "under `_`: name of a running server -> ms at which its entry expires"),
+        Key("openvotes", "open_votes", "zset", "Open votes: name -> deadline."),
+        Key(
+            "vote",
+            "vote:{name}",
+            "hash",
+            "One vote and its `state`. `votes`, `voters`: the numbers of votes cast and of eligible voters. `=VALUE`: "
+            "the count for that value. `most`: the highest count. `value`: the decision.",
+        ),
+        Key(
+            "voters",
+            "voters:{name}",
+            "hash",
+            "A vote's electorate: voter -> chosen value (JSON), or empty before voting. At most 1,000.",
+        ),
+        Key(
+            "state",
+            "state:{key}",
+            "hash",
+            "One shared value: `version`, `document`, `siblings`. `document` holds the value, or the values written "
+            "by several sites.",
+        ),
+        Key("statekeys", "state_keys", "zset", "The keys of all shared values, each with the score 0. At most 10,000."),
+        Key("servers", "servers", "hash", "Global. Running servers: name -> details (JSON)."),
+        Key(
+            "logins",
+            "logins",
+            "list",
+            "Global. SHA-256 hashes of unused sign-in codes from `claudebench open`. At most 100.",
+        ),
+        Key("serverage", "servers_age", "zset", "Global. When each `servers` entry expires."),
         Key(
             "between",
             "between:{name}",
             "channel",
-            "under `_`: requests to all servers (`requests`), and the replies to the server `name`",
+            "Global. Messages between servers. `between:requests` carries requests to all servers, and each server "
+            "receives replies on the channel with its name.",
         ),
         Key(
             "batch",
             "batch:{id}",
             "hash",
-            "state, method, caller (JSON); total, received, next, done, failed, claims: numbers; processor; createdMs, "
-            "endedMs; bytes, itemBytes; part:N: hash of the items that were sent from item N on",
+            "One batch: `state`, `method`, `caller` (JSON), `processor`, `createdMs`, `endedMs`. `total`, `received`, "
+            "`next`, `done`, `failed`, `claims`: progress counters. `bytes`, `itemBytes`: sizes. `part:N`: a hash of "
+            "the uploaded part that starts at item N.",
         ),
         Key(
             "batches",
             "batches",
             "zset",
-            "id -> ms from which a batch can be deleted, inf while it runs; at most 10,000",
+            "All batches: id -> when it may be deleted, or `inf` while it runs. At most 10,000.",
         ),
-        Key("batchitems", "batch_items:{id}", "list", "the items of a running batch (JSON); at most 10,000"),
+        Key("batchitems", "batch_items:{id}", "list", "A running batch's items (JSON). At most 10,000."),
         Key(
-            "batchclaims", "batch_claims:{id}", "zset", "`number first last sinceMs` of claimed items -> ms until which"
+            "batchclaims",
+            "batch_claims:{id}",
+            "zset",
+            "A batch's claimed item ranges: `number first last sinceMs` -> when the claim expires.",
         ),
-        Key("batchfailures", "batch_failures:{id}", "zset", "failure of an item (JSON) -> index of the item"),
-        Key("batchwork", "batch_work", "zset", "id of a running batch -> ms until which it has a processor"),
+        Key("batchfailures", "batch_failures:{id}", "zset", "A batch's failed items: failure (JSON) -> item index."),
+        Key("batchwork", "batch_work", "zset", "Running batches: id -> when it counts as abandoned by its processor."),
         Key(
             "reports",
             "gossip",
             "hash",
-            "observer -> {subject, reached, incarnation} for each subject (MessagePack); at most 50",
+            "Reachability reports, used to detect network partitions: observer -> `{subject, reached, incarnation}` "
+            "for each peer that it checked (MessagePack). At most 50.",
         ),
-        Key("reportage", "gossip_age", "zset", "observer -> ms at which its report expires; at most 50"),
-        Key("lost", "gossip_lost", "hash", "observer -> how many subjects it does not reach, if any"),
+        Key("reportage", "gossip_age", "zset", "When each observer's report expires. At most 50."),
+        Key("lost", "gossip_lost", "hash", "Observers that cannot reach some peers: observer -> number of peers."),
         Key(
             "partition",
             "partition",
             "hash",
-            "sides (JSON), sinceMs while observers are separate; detected: 1 after the event; joinedMs, checkedMs",
+            "The current network partition. `sides` (JSON), `sinceMs`: who is separated, and since when. `detected`: "
+            "1 once the event is written. `joinedMs`: when the sides reconnected. `checkedMs`: the time of the last "
+            "check.",
         ),
-        Key("changes", "changes", "zset", "under `_`: workspace -> number of its last change that a server announced"),
-        Key("workspaces", "workspaces", "set", "under `_`: all workspaces that were ever used; at most 10,000"),
+        Key(
+            "changes",
+            "changes",
+            "zset",
+            "Global. Workspace activity: workspace -> number of the last change that a server announced.",
+        ),
+        Key("workspaces", "workspaces", "set", "Global. All workspaces that were ever used. At most 10,000."),
     )
 }
 
