@@ -131,7 +131,17 @@ _LUA_EMIT = re.compile(r"\bemit(?:_paths)?\(([^,]*),")
 _LUA_TEXT = re.compile(r"'([^']+)'")
 _EVENT_NAME = re.compile(r"[a-z_]+(\.[a-z_]+)+")
 _EMITTERS = frozenset(
-    {"append", "append_once", "_append", "_describe_change", "emit", "send", "_drop_report", "_command_event"}
+    {
+        "append",
+        "append_once",
+        "_append",
+        "_describe_change",
+        "emit",
+        "send",
+        "_drop_report",
+        "_command_event",
+        "_emit_event",
+    }
 )
 
 

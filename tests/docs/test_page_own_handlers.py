@@ -23,7 +23,7 @@ async def test_the_first_handler_runs(tmp_path: Path) -> None:
     """The first handler has at most fifteen lines and responds at the path shown there."""
     shown = blocks(PAGE, "standup")
     (tmp_path / "standup.py").write_text(shown["python"])
-    curl = re.search(r"localhost:7420/w/\S+ workspace\)(\S+) .* -d '(.*)'", shown["sh"])
+    curl = re.search(r"localhost:7420/w/\S+ config workspace\)(\S+) .* -d '(.*)'", shown["sh"])
     assert curl
 
     app = str(tmp_path / "standup.py")
