@@ -91,7 +91,7 @@ class HybridStrategy:
         self._circuits.report(permit, result)
 
     def _take(self, quotas: list[LeasedQuota], now_s: float) -> bool:
-        """Take one call of leased quota. Take nothing and return False if one of them has no calls on this server."""
+        """Take one call of each quota. Take nothing and return False if one of them has no calls on this server."""
         for leased in quotas:
             if not leased.has_call(now_s):
                 return False
