@@ -23,6 +23,7 @@ CONTEXT_CHARACTERS_MAX = 10_000
 _LISTS = ("bullet_list", "ordered_list")
 _FRONT_MATTER = re.compile(r"--- *\n[\w-]+ *:.*?\n(---|\.\.\.) *$", re.DOTALL | re.MULTILINE)
 _FIRST_LINE = re.compile(r" *\S+ *(?P<checkbox>\[[ xX-]?\](?!\())?(?P<text>.*)")
+_LOOKS_LIKE_ITEM = re.compile(r" *([-*+]|\d{1,3}[.)]) +(?!\[[xX]\])\S")
 _AFTER = re.compile(r"\(after:((?:[^()]|\([^()]*\))*)\)", re.IGNORECASE)
 _FINISHED_HEADING = re.compile(r"[\W_]*(done|completed|finished)[\W\d_]*", re.IGNORECASE)
 
@@ -84,7 +85,7 @@ def find_items(markdown: str) -> list[ListItem]:
     """Return all top-level list items, open or finished, in the order of the file.
 
     Raises:
-        InvalidParams: the file has too many lines, too much text above a list, or too deeply nested lists.
+        InvalidParams: an item is outside any list, or the file exceeds a limit on lines, context or nesting.
     """
     source = re.sub(r"\r\n?", "\n", markdown.removeprefix("\ufeff"))
     if source.count("\n") > LINES_MAX:
@@ -138,6 +139,7 @@ class BacklogReader:
             elif block.type == "hr":
                 self._open_item = None
             elif not self._is_comment(block):
+                self._refuse_misplaced_items(block)
                 self._add_prose(block)
         return self._items
 
@@ -159,6 +161,21 @@ class BacklogReader:
     def _mark_sections_with_items(self) -> None:
         for section in self._sections:
             section.has_items = True
+
+    def _refuse_misplaced_items(self, block: SyntaxTreeNode) -> None:
+        """Raise an error for a line that looks like an open item, but that CommonMark reads as prose or code.
+
+        An example is `3. Publish` directly below a line of text. Its task would otherwise be lost silently.
+        """
+        if block.type == "fence" or self._sections[-1].is_finished:
+            return
+        for number, line in enumerate(self._source(block), _line_number(block)):
+            if _LOOKS_LIKE_ITEM.match(line):
+                raise line_error(
+                    number,
+                    "Markdown does not read this line as a list item. If it is a task, put a blank line above it "
+                    "and remove its indentation; if not, put it between ``` lines",
+                )
 
     def _add_prose(self, block: SyntaxTreeNode) -> None:
         self._open_item = None
