@@ -33,7 +33,9 @@ ACTIVITY_MAX = 80  # characters
 ENTRY_MAX = 400
 SEND_AFTER_S = 0.1
 RUNNING_SESSIONS_MAX = 10_000
-ENDED_SESSIONS_MAX, ENDED_MAX, LINE_MAX = 1_000, 50, 1_000  # sessions, commands of each, characters
+ENDED_SESSIONS_MAX = 1_000  # sessions whose ended commands are kept
+ENDED_MAX = 50  # commands per session
+LINE_MAX = 1_000  # characters of a command and its directory
 UNSENT_MAX = 20  # hooks of a session in this time
 PATHS_MAX = 10  # of one call in the memory of a session
 _OWN_TOOL = re.compile(r"(?:mcp_+)?claudebench[_.]")  # each agent joins the names of server and tool in its own way
@@ -45,12 +47,12 @@ _VERBS = {
     "running a subagent:": {"agent", "task", "spawn_agent"},
 }
 _VERB_OF = {tool: verb for verb, tools in _VERBS.items() for tool in tools}
-_OF_OTHERS = {"hook.file_changed", "hook.config_change", "hook.idle"}  # not caused by the model, which can be idle
-_ASKING = {"AskUserQuestion", "request_user_input", "ask_user", "question"}  # the tools of each agent for its user
+_EXTERNAL = {"hook.file_changed", "hook.config_change", "hook.idle"}  # not caused by the model, which can be idle
+_QUESTION_TOOLS = {"AskUserQuestion", "request_user_input", "ask_user", "question"}
 _BETWEEN_CALLS = {"hook.session_start", "hook.user_prompt", "hook.stop"}  # sent while no call runs
 _CALL_ENDS = {"hook.post_tool", "hook.todo_write", "hook.todo_change"}
 _OBJECT_FIELDS = ("pattern", "query", "url", *PATH_FIELDS, "description", "prompt")
-_PASSING = {"halted", "leased-file"}  # rule ids of denials that do not depend on the call
+_TEMPORARY_DENIALS = {"halted", "leased-file"}  # rule ids of denials that do not depend on the call
 _encode = msgspec.json.Encoder().encode
 
 
@@ -61,7 +63,7 @@ class ObservedHook(NamedTuple):
     params: Json
     result: Json
     address: str = ""
-    exited: tuple[str, bool] | None = None
+    exited: tuple[str, bool] | None = None  # a command line that has ended, and whether it succeeded
 
     @property
     def call(self) -> ToolCall:
@@ -86,11 +88,19 @@ class EndedCommand(NamedTuple):
     ended_s: float
 
 
+class _RunningCall(msgspec.Struct):
+    """A tool call in progress, and the session or subagent that made it."""
+
+    instance_id: str
+    call: ToolCall
+    began_s: float
+
+
 class RunningCalls:
     """The running tool calls of each session, and its latest commands. Those of a subagent count for its session."""
 
     def __init__(self) -> None:
-        self._calls: dict[tuple[str, str], dict[str, tuple[str, ToolCall, float]]] = {}
+        self._calls: dict[tuple[str, str], dict[str, _RunningCall]] = {}  # by workspace and session, then by call id
         self._ended: dict[tuple[str, str], deque[EndedCommand]] = {}
 
     def list_ended(self, workspace: str, instance: str) -> list[EndedCommand]:
@@ -101,20 +111,26 @@ class RunningCalls:
 
     def find_latest(self, session: Session) -> ToolCall | None:
         """Return the running call that began last. Those of subagents do not count here."""
-        running = self._calls.get((session.workspace, session.instance_id.partition(".")[0]), {})
-        return next((call for owner, call, _ in reversed(running.values()) if owner == session.instance_id), None)
+        calls = self._calls.get((session.workspace, session.instance_id.partition(".")[0]), {})
+        for running in reversed(calls.values()):
+            if running.instance_id == session.instance_id:
+                return running.call
+        return None
 
     def update(self, session: Session, hook: ObservedHook) -> None:
         """Add or remove the call that begins or ends with a hook."""
         instance, _, subagent = session.instance_id.partition(".")
         calls = self._calls.pop((session.workspace, instance), {})
         if hook.begins_call:
-            calls[str(hook.params.get("toolUseId"))] = session.instance_id, hook.call, time()
+            calls[str(hook.params.get("toolUseId"))] = _RunningCall(session.instance_id, hook.call, time())
         elif hook.command in _CALL_ENDS:
-            if (began := calls.pop(str(hook.params.get("toolUseId")), None)) and hook.exited:
-                self._add_ended((session.workspace, instance), *hook.exited, *began[1:])
+            ended = calls.pop(str(hook.params.get("toolUseId")), None)
+            if ended and hook.exited:
+                line, has_passed = hook.exited
+                self._add_ended((session.workspace, instance), line, has_passed, ended.call, ended.began_s)
         elif hook.command == "hook.permission_request" and hook.is_denied:  # has no id, and no end follows
-            calls = {key: each for key, each in calls.items() if each[:2] != (session.instance_id, hook.call)}
+            denied = (session.instance_id, hook.call)
+            calls = {key: running for key, running in calls.items() if (running.instance_id, running.call) != denied}
         elif not subagent and (hook.command in _BETWEEN_CALLS or hook.params.get("event") in ABORTS):
             calls.clear()  # an interrupted call has no end
         if calls:
@@ -125,8 +141,12 @@ class RunningCalls:
     def _add_ended(self, key: tuple[str, str], line: str, has_passed: bool, call: ToolCall, began_s: float) -> None:  # noqa: FBT001
         # Calls of Gemini and Copilot have no id, so `call` can be another one that ran at the same time.
         is_same = isinstance(call.params, dict) and call.params.get("command") == line
-        if is_same and len(line) + len(folder := folder_of(call) or "") <= LINE_MAX:
-            self._ended[key] = ended = self._ended.pop(key, None) or deque(maxlen=ENDED_MAX)
+        if not is_same:
+            return
+        folder = folder_of(call) or ""
+        if len(line) + len(folder) <= LINE_MAX:
+            ended = self._ended.pop(key, None) or deque(maxlen=ENDED_MAX)
+            self._ended[key] = ended  # inserted again, so that the least recently used session is evicted first
             ended.append(EndedCommand(line, has_passed, folder, began_s, time()))
             if len(self._ended) > ENDED_SESSIONS_MAX:
                 del self._ended[next(iter(self._ended))]
@@ -136,7 +156,7 @@ class ActivityWriter:
     """Stores what sessions do. Hooks do not wait for this, and several hooks of a session are stored together."""
 
     def __init__(self, store: SessionStore, checkouts: CheckoutFinder, on_gone: Callable[[Session], None]) -> None:
-        """`on_gone` is called with a session that the store does not have any more."""
+        """Create a writer. `on_gone` is called with a session that the store no longer has."""
         self._store = store
         self._checkouts = checkouts
         self._on_gone = on_gone
@@ -145,7 +165,7 @@ class ActivityWriter:
         self._writing: set[asyncio.Task[None]] = set()
 
     def add(self, session: Session, hook: ObservedHook) -> None:
-        if hook.command in _OF_OTHERS:
+        if hook.command in _EXTERNAL:
             return
         self.running.update(session, hook)
         if session not in self._unsent:
@@ -164,7 +184,8 @@ class ActivityWriter:
     ) -> None:
         last = hooks[-1]
         with suppress(ClaudeBenchError, ThreadsBusy), begin_span():
-            if task := next(filter(None, (hook.params.get("workerTask") for hook in hooks if hook.begins_call)), ""):
+            worker_tasks = (hook.params.get("workerTask") for hook in hooks if hook.begins_call)
+            if task := next(filter(None, worker_tasks), ""):
                 await self._store.find_worker_task(session.workspace, session.instance_id, task)
             (directory,) = await self._checkouts.locate([last.params.get("cwd") or "/"], last.address)
             presence = Presence(self.running.has_any(session), directory.workplace)
@@ -181,7 +202,7 @@ def is_own_tool(name: object) -> bool:
 def describe_activity(hooks: Sequence[ObservedHook], running: ToolCall | None = None) -> Activity | None:
     """Return what a session does after some hooks, the oldest first, or None if they change nothing.
 
-    `running` is a call that goes on after the end of another one.
+    `running` is a call that continues after the end of another one.
     """
     entries = [entry for hook in hooks if hook.command == "hook.pre_tool" for entry in _memory_entries(hook)]
     for hook in reversed(hooks):
@@ -202,7 +223,9 @@ def describe_activity(hooks: Sequence[ObservedHook], running: ToolCall | None = 
 def _memory_entries(hook: ObservedHook) -> list[bytes]:
     """Return an entry for a denied call, or for each file that a call changes."""
     call = hook.call
-    if hook.result.get("ruleId") in _PASSING or (not hook.is_denied and kind_of(call.tool, call.params) != "write"):
+    if hook.result.get("ruleId") in _TEMPORARY_DENIALS or (
+        not hook.is_denied and kind_of(call.tool, call.params) != "write"
+    ):
         return []
     summary = summarise_call(call)
     paths = [_relative(path, call.cwd) for path in summary.get("paths", ())]
@@ -213,9 +236,11 @@ def _memory_entries(hook: ObservedHook) -> list[bytes]:
 
 
 def _describe_tool(call: ToolCall) -> str:
-    if call.tool in _ASKING and isinstance(call.params, dict):
-        asked = found if isinstance(found := call.params.get("questions"), list) else [call.params]
-        text = " ".join(str(each.get("question", "")) for each in asked if isinstance(each, dict))
+    if call.tool in _QUESTION_TOOLS and isinstance(call.params, dict):
+        questions = call.params.get("questions")
+        if not isinstance(questions, list):
+            questions = [call.params]
+        text = " ".join(str(question.get("question", "")) for question in questions if isinstance(question, dict))
         return _shorten(f"{ASKS}{mask_start(text)}", ENTRY_MAX)
     summary = summarise_call(call)
     if "command" in summary:
@@ -233,12 +258,12 @@ def _describe_other(call: ToolCall) -> str:
     if not verb:
         return f"using {mask_start(name)}"
     params = call.params if isinstance(call.params, dict) else {}
-    value = next((value for field in _OBJECT_FIELDS if isinstance(value := params.get(field), str)), "")
+    value = next((params[field] for field in _OBJECT_FIELDS if isinstance(params.get(field), str)), "")
     return f"{verb} {_relative(mask_start(value), call.cwd)}"
 
 
 def _entry(kind: str, text: str) -> bytes:
-    """Return the members of a memory entry. The store adds the time."""
+    """Return a memory entry as JSON without its braces, so that the store can add the time."""
     return _encode({"kind": kind, "text": text[:ENTRY_MAX]})[1:-1]
 
 

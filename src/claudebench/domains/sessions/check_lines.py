@@ -24,11 +24,13 @@ def is_check(line: str, folder: str, check: str, top: str) -> bool:
     at = next((at for at in range(len(steps)) if steps[at : at + len(wanted)] == wanted), None)
     if at is None or (at and steps[at - 1] not in ("&&", ";", "\n")):
         return False
+    # The steps before the check determine the directory in which it runs.
     for step in steps[:at]:
         if re.fullmatch(r"""cd ("[^"$]*"|'[^']*'|[^\s"'$\\]+)""", step):
             folder = os.path.join(folder, os.path.expanduser(shlex.split(step)[1]))  # noqa: PTH111, PTH118
         elif _UNCLEAR.search(step):
             return False
+    # An operator after the check can hide its exit code, as in `pytest || true` or `pytest | tail`.
     has_pipefail = any(re.fullmatch(r"set -\w*o pipefail", step) for step in steps[:at])
     hiding = _HIDES_FAILURE if has_pipefail else _HIDES_FAILURE | {"|"}
     return hiding.isdisjoint(steps[at + len(wanted) :]) and os.path.realpath(folder) == top

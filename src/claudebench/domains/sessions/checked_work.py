@@ -13,7 +13,7 @@ import shlex
 from contextlib import suppress
 from pathlib import Path
 from time import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Literal, TypedDict
 
 from claudebench.agents.hook_events import PROOF
 from claudebench.core.checkouts import CheckoutFinder, FileLocation
@@ -44,14 +44,24 @@ RUN_CHECK = (
 )
 
 
+class WorkFacts(TypedDict, total=False):
+    """The part of a task's result that describes its changes. It is empty if no file was changed."""
+
+    files: list[str]
+    commit: str
+    check: Literal["passed", "unchecked"]
+
+
 class WorkInspector:
+    """Finds the files that a session changed for its task, and whether the check has passed since."""
+
     def __init__(self, connection: Connection, checkouts: CheckoutFinder, calls: RunningCalls) -> None:
         self._connection = connection
         self._checkouts = checkouts
         self._calls = calls
         self._inspect = ThreadedFunction(_inspect, "finish").call
 
-    async def describe(self, origin: Origin, n: int | None) -> dict[str, Any]:
+    async def describe(self, origin: Origin, n: int | None) -> WorkFacts:
         """Return `files`, `commit` and `check` for the result of a task, or nothing if the session changed no file.
 
         Raises:
@@ -63,27 +73,34 @@ class WorkInspector:
         by_checkout: dict[FileLocation, dict[str, float]] = {}
         for key, age_ms in leases:
             file = FileLocation.from_key(key)
-            by_checkout.setdefault(file._replace(path=""), {})[file.path] = time() - age_ms / 1000 - CLOCK_ERROR_S
+            checkout = file._replace(path="")
+            leased_at_s = time() - age_ms / 1000 - CLOCK_ERROR_S
+            by_checkout.setdefault(checkout, {})[file.path] = leased_at_s
         commands = self._calls.list_ended(origin.workspace, origin.actor)
-        result: dict[str, Any] = {}
+        result: WorkFacts = {}
         for checkout, files in by_checkout.items():
-            found = {"files": [*files], "check": "unchecked"}
+            facts: WorkFacts = {"files": [*files], "check": "unchecked"}
             check = ""
             if self._checkouts.is_local(checkout):
-                top = checkout.checkout.partition(":")[2]  # '' for files outside of repositories
+                top = checkout.checkout.partition(":")[2]
+                if not top:  # the files are in no repository
+                    continue
                 with suppress(OSError, ValueError, ThreadsBusy):  # also a timeout, and a null character in a path
                     async with asyncio.timeout(WITHIN_S):
-                        found, check = await self._inspect(top, files, commands) if top else ({}, "")
+                        facts, check = await self._inspect(top, files, commands)
             if check and is_first:
                 raise Conflict(RUN_CHECK.format(n, check), reason="check")
-            if found and result.get("check") != "unchecked":  # of several checkouts, an unchecked one counts
-                result = found | {"files": [path[-PATH_MAX:] for path in sorted(found["files"])[:FILES_MAX]]}
+            if facts and result.get("check") != "unchecked":  # of several checkouts, an unchecked one counts
+                result = facts | {"files": [path[-PATH_MAX:] for path in sorted(facts["files"])[:FILES_MAX]]}
         return result
 
 
-def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand]) -> tuple[dict[str, Any], str]:
-    """Return the result for a checkout, and the command line that is still to run. `leased` has Unix times."""
-    result: dict[str, Any] = {"files": [*leased], "check": "unchecked"}
+def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand]) -> tuple[WorkFacts, str]:
+    """Return the facts for a checkout, and the check command that the agent must still run, or ''.
+
+    `leased` maps each path to the Unix time at which its lease began.
+    """
+    result: WorkFacts = {"files": [*leased], "check": "unchecked"}
     check = ""
     with suppress(Exception):  # the repository can be damaged in any way
         from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the start
@@ -100,19 +117,22 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
     if not result["files"]:
         return {}, ""
     with suppress(SettingsError):
-        main = Path(repository.path if (repository := find_repository(top)) else top)
+        repository = find_repository(top)
+        main = Path(repository.path if repository else top)
         check = (project.load(main) or project.propose(main)).check
     if not check:
         return result, ""
-    run = next((each for each in reversed(commands) if is_check(each.line, each.folder, check, top)), None)
+    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, top))
+    run = next(check_runs, None)
     if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in result["files"]):
         return result | {"check": "passed"}, ""
-    if not Path(top, ".venv").exists():  # the set-up makes it, but only in the worktrees of workers
+    if not Path(top, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
         check = check.replace(".venv/bin/python ", "python3 ")
     return result, f"cd {shlex.quote(top)} && {check}{PROOF}"
 
 
 def _has_changed(file: Path, run: EndedCommand) -> bool:
+    """Return whether a file has changed since a run of the check."""
     # A deleted file has only the time of its directory, in which the check itself can write.
-    path = next(each for each in (file, *file.parents) if os.path.lexists(each))
+    path = next(candidate for candidate in (file, *file.parents) if os.path.lexists(candidate))
     return path.lstat().st_ctime > (run.began_s if path == file else run.ended_s)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 ID_MAX = 256  # characters
 UNNAMED = "process "  # begins the id of a session that is known by its process only
 AGENT_MAX = 32
-_OTHER = re.compile(r"[^a-z0-9]+")  # the name becomes a part of an instance id
+_INVALID_IN_NAME = re.compile(r"[^a-z0-9]+")  # the name becomes a part of an instance id
 FIND_WITHIN_S = 3.0  # then, or when the store is away, the request is handled without an instance
 WORKSPACE_WITHIN_S = 0.25
 
@@ -69,6 +69,8 @@ class SessionRequest(NamedTuple):
 
 
 class SessionRegistration:
+    """Registers, renames and ends sessions, both in the store and in this server's cache."""
+
     def __init__(
         self, store: SessionStore, known: KnownSessions, liveness: SessionLiveness, server_workspace: str
     ) -> None:
@@ -100,7 +102,7 @@ class SessionRegistration:
     async def end(self, origin: Origin, instance: str, reason: str) -> Change[list[str]]:
         """End a session with its subagents, or one subagent, and return the tasks that were released.
 
-        A session that was resumed in another process goes on.
+        A session that was resumed in another process continues.
         """
         ended = self._known.end(origin.workspace, instance)
         process = next((known.process for known in ended if known.session.instance_id == instance), None)
@@ -162,13 +164,13 @@ class SessionRegistration:
         Before the id of a session is known, it is registered with an id made of its process.
         """
         session_id = request.clues.session_id
-        former = await self.find_by_process((process.pid,))
-        if former and session_id.startswith(UNNAMED):
-            return former
-        if former and former.session_id.startswith(UNNAMED):
-            return await self._name_session(request, process, former)
-        if former and former.session_id != session_id and request.clues.replaces_former:
-            await self.end(Origin(former.workspace, meta=request.meta), former.instance_id, "replaced")
+        previous = await self.find_by_process((process.pid,))
+        if previous and session_id.startswith(UNNAMED):
+            return previous
+        if previous and previous.session_id.startswith(UNNAMED):
+            return await self._name_session(request, process, previous)
+        if previous and previous.session_id != session_id and request.clues.replaces_former:
+            await self.end(Origin(previous.workspace, meta=request.meta), previous.instance_id, "replaced")
         workspace = await self._assign_workspace(request, await self.choose_workspace(request))
         return await self._store_session(request, workspace, process=process)
 
@@ -198,7 +200,7 @@ class SessionRegistration:
         clues = request.clues
         spec = SessionSpec(
             workspace=workspace,
-            agent=_OTHER.sub("-", clues.agent[:AGENT_MAX].lower()).strip("-") or "agent",
+            agent=_INVALID_IN_NAME.sub("-", clues.agent[:AGENT_MAX].lower()).strip("-") or "agent",
             session_id=clues.session_id,
             subagent_id=clues.subagent_id,
             parent=parent,
@@ -221,9 +223,11 @@ class SessionRegistration:
 
         One that is not in `workspace` is returned as `session in workspace`.
         """
-        starter = self._known.latest_of(each for each, _ in read_ancestors(find_parents(process.pid)))
-        if not starter or starter.workspace == workspace:
-            return starter.instance_id if starter else ""
+        starter = self._known.latest_of(ancestor for ancestor, _ in read_ancestors(find_parents(process.pid)))
+        if not starter:
+            return ""
+        if starter.workspace == workspace:
+            return starter.instance_id
         return starter.instance_id + IN_WORKSPACE + starter.workspace
 
 
@@ -237,7 +241,7 @@ class SessionDirectory:
         checkouts: CheckoutFinder,
         on_end: Callable[[str, str], object] = lambda *_: None,
     ) -> None:
-        """`server_workspace` is the default one; a request can name another. `on_end` is as for `KnownSessions`."""
+        """Create a directory. `server_workspace` is the default workspace. For `on_end`, see `KnownSessions`."""
         self._store = store
         self._known = KnownSessions(on_end)
         self._liveness = SessionLiveness(store, self._known)
@@ -324,7 +328,7 @@ class SessionDirectory:
     async def end(self, origin: Origin, instance: str, reason: str) -> Change[list[str]]:
         """End a session with its subagents, or one subagent, and return the tasks that were released.
 
-        A session that was resumed in another process goes on.
+        A session that was resumed in another process continues.
         """
         return await self._registration.end(origin, instance, reason)
 
@@ -350,7 +354,7 @@ class SessionDirectory:
         """Find the session of a request that does not contain its id."""
         clues = request.clues
         if clues.tool_use_id:
-            session = self._known.of_call(clues.tool_use_id) or await self._store.find_call(clues.tool_use_id)
+            session = self._known.find_by_call(clues.tool_use_id) or await self._store.find_call(clues.tool_use_id)
             if session:
                 return session
         if not request.pids:
@@ -358,8 +362,10 @@ class SessionDirectory:
         if session := await self._registration.find_by_process(request.pids, clues.agent):
             return session
         # The command line names no agent: its user is a person, unless the process belongs to a known session.
-        if clues.agent and not request.is_late and (process := find_agent(request.pids)):
-            return await self._registration.register(request.with_clues(session_id=f"{UNNAMED}{process}"))
+        if clues.agent and not request.is_late:
+            process = find_agent(request.pids)
+            if process:
+                return await self._registration.register(request.with_clues(session_id=f"{UNNAMED}{process}"))
         return request.without_instance()
 
     async def _describe_unknown(self, request: SessionRequest) -> Session:
@@ -377,7 +383,7 @@ def _is_of_killed_agent(known: KnownSession, request: SessionRequest) -> bool:
 
 
 def _has_moved(known: KnownSession, request: SessionRequest) -> bool:
-    """Return whether a request comes from another process than that of the session."""
+    """Return whether a request comes from a process other than the session's process."""
     pids = request.pids
     if not pids or (known.process and known.process.pid in pids):
         return False

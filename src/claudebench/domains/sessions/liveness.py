@@ -32,7 +32,7 @@ RENEW_EVERY_S = 3_600.0
 
 @dataclass(slots=True)
 class KnownSession:
-    """`foreign_pids` were sent by the client, but are not valid on this machine."""
+    """A cached session and its process. `foreign_pids` were sent by the client, but are not valid on this machine."""
 
     session: Session
     process: Process | None = None
@@ -45,7 +45,7 @@ class KnownSessions:
     """A cache, so that the requests of a known session need no call to the store."""
 
     def __init__(self, on_end: Callable[[str, str], object] = lambda *_: None) -> None:
-        """`on_end` receives the workspace and the instance of each session and subagent that ends."""
+        """Create an empty cache. `on_end` gets the workspace and instance of each session or subagent that ends."""
         self._on_end = on_end
         self._by_id: dict[tuple[str, str], KnownSession] = {}  # session and subagent
         self._by_process: dict[Process, KnownSession] = {}  # the session that used a process last
@@ -62,13 +62,16 @@ class KnownSessions:
         return known
 
     def set_latest(self, known: KnownSession, process: Process) -> None:
-        """Note that of the sessions of a process, this one sent the latest request."""
+        """Record this session as the most recent one of a process."""
         _add(self._by_process, process, known, KNOWN_MAX)
 
     def latest_of(self, processes: Iterable[Process], agent: str = "") -> Session | None:
         """Return the latest session of the first process that has one, and only of `agent` if it is not empty."""
-        found = (self._by_process[each] for each in processes if each in self._by_process)
-        return next((each.session for each in found if not each.has_ended and agent in ("", each.session.agent)), None)
+        for process in processes:
+            known = self._by_process.get(process)
+            if known and not known.has_ended and agent in ("", known.session.agent):
+                return known.session
+        return None
 
     def list_processes(self) -> dict[Process, Session]:
         return {process: known.session for process, known in self._by_process.items() if not known.has_ended}
@@ -76,7 +79,7 @@ class KnownSessions:
     def add_call(self, tool_use_id: str, session: Session) -> None:
         _add(self._by_call, tool_use_id, session, CALLS_MAX)
 
-    def of_call(self, tool_use_id: str) -> Session | None:
+    def find_by_call(self, tool_use_id: str) -> Session | None:
         return self._by_call.get(tool_use_id)
 
     def set_ended(self, session: Session) -> None:
@@ -147,7 +150,7 @@ class SessionLiveness:
             known = self._known.get(session.session_id, "")
             if known is None or known.process != process:
                 known = self._known.add(session, process)
-                known.renewed_s = -RENEW_EVERY_S  # the session can have ended
+                known.renewed_s = -RENEW_EVERY_S  # renew at once, which shows whether the session has ended
             await self._renew(known)
 
     async def watch(self, session: Session, process: Process) -> None:

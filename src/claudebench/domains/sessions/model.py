@@ -32,8 +32,8 @@ class SessionTask(msgspec.Struct):
 
 def read_text_start(start: bytes) -> str:
     """Return the text of a JSON string whose end can be missing."""
-    found = _TEXT_START.match(start.decode(errors="ignore"))
-    return str(msgspec.json.decode(f'{found[0]}"')) if found else ""
+    match = _TEXT_START.match(start.decode(errors="ignore"))
+    return str(msgspec.json.decode(f'{match[0]}"')) if match else ""
 
 
 class NeededFile(msgspec.Struct, rename="camel"):
@@ -80,7 +80,7 @@ class SessionList(msgspec.Struct):
 
 
 class GetSession(msgspec.Struct, forbid_unknown_fields=True):
-    """session.get."""
+    """The parameters of `session.get`."""
 
     id: Annotated[InstanceId, Meta(description="Name of the session or subagent, such as claude-1")]
 

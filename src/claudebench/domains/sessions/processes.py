@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 WATCHED_MAX = 1_000
 PARENTS_MAX = 1_000
-STATE, PARENT, START_TIME = 0, 1, 19  # fields of /proc/PID/stat after the name
+# Positions of the fields of /proc/PID/stat, counted after the name.
+STATE = 0
+PARENT = 1
+START_TIME = 19
 ENDED_STATES = ("Z", "X")
 # They start a hook or an MCP server for the agent, and end before it.
 SHELLS = frozenset({"sh", "bash", "dash", "zsh", "fish", "ksh", "ash", "busybox", "env", "timeout"})
@@ -59,10 +62,10 @@ def read_ancestors(pids: Iterable[int]) -> Iterator[tuple[Process, str]]:
     The parents of an agent that has ended, such as its terminal, did not send its request.
     """
     for pid in pids:
-        found = _read(pid)
-        if not found:
+        details = _read(pid)
+        if not details:
             return
-        name, user, started = found
+        name, user, started = details
         if user == os.geteuid():
             yield Process(pid, started), name
 
@@ -124,9 +127,10 @@ def _read_proc(pid: int) -> tuple[str, int, str] | None:
         return None
     fields = tail.split()
     user = int(status.partition("\nUid:")[2].split(maxsplit=2)[1])  # the effective one
-    return (
-        None if fields[STATE] in ENDED_STATES else (head.partition("(")[2], user, f"{_boot_id()}{fields[START_TIME]}")
-    )
+    if fields[STATE] in ENDED_STATES:
+        return None
+    name = head.partition("(")[2]
+    return name, user, f"{_boot_id()}{fields[START_TIME]}"
 
 
 @cache
@@ -161,7 +165,8 @@ class ProcessWatcher:
         """Watch a process. Above `WATCHED_MAX` processes, nothing happens."""
         if process in self._watched or len(self._watched) >= WATCHED_MAX:
             return
-        self._watched[process] = descriptor = _open_process(process.pid)
+        descriptor = _open_process(process.pid)
+        self._watched[process] = descriptor
         loop = asyncio.get_running_loop()
         if descriptor is not None:
             loop.add_reader(descriptor, self._end, process)
@@ -171,7 +176,7 @@ class ProcessWatcher:
     @property
     def polled(self) -> list[Process]:
         """The processes whose end the system does not report, so that only `poll` finds it."""
-        return [each for each, descriptor in self._watched.items() if descriptor is None]
+        return [process for process, descriptor in self._watched.items() if descriptor is None]
 
     def poll(self) -> None:
         for process in self.polled:

@@ -27,12 +27,14 @@ from claudebench.guard.secrets.redaction import mask_json
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
 
-GET, SET = SCRIPTS = LuaScript(__package__, "get_report"), LuaScript(__package__, "set_report")
+GET = LuaScript(__package__, "get_report")
+SET = LuaScript(__package__, "set_report")
+SCRIPTS = (GET, SET)
 WHAT_FOLLOWS: dict[Outcome, str] = {
     "completed": "your worker takes over the result. If it needs more from you, it starts you again",
     "failed": "the task is marked as failed, and the user reads your summary",
     "given_back": "the task returns to the list, with your summary for the next agent",
-    "question": "the task waits for the user, and goes on with the answer",
+    "question": "the task waits for the user, and continues with the answer",
     "split": "other agents get the parts, and build on the files as you leave them",
 }
 
@@ -61,6 +63,8 @@ class RunReport(msgspec.Struct, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class RunReports:
+    """Stores and reads the reports that programs leave for their workers."""
+
     connection: Connection
 
     async def set(
@@ -69,11 +73,11 @@ class RunReports:
         """Store a report. Return None if it is of a `session` that no worker has started."""
         report = {"outcome": request.outcome, "summary": request.summary}
         parts = {"parts": msgspec.to_builtins(check_parts(request.parts))} if request.outcome == "split" else {}
-        task = task_number(request.id) if request.id else "", "" if epoch is None else epoch
         arguments = (
             context.identity.member,
             session,
-            *task,
+            task_number(request.id) if request.id else "",
+            "" if epoch is None else epoch,
             request.outcome,
             msgspec.json.encode(mask_json(report | parts)),
         )
@@ -83,8 +87,8 @@ class RunReports:
     async def get(self, context: Context, n: int, within_ms: int, *, halted: bool) -> RunReport:
         arguments = context.given_ms, context.identity.member, n, within_ms
         session, reported, asked = await self.connection.run(GET, context.workspace, *arguments)
-        found = {"halted": halted, "guarded": bool(session), **msgspec.json.decode(reported or b"{}")}
-        report = msgspec.convert(found, RunReport)
+        fields = {"halted": halted, "guarded": bool(session), **msgspec.json.decode(reported or b"{}")}
+        report = msgspec.convert(fields, RunReport)
         report.instance_id = session.decode() or UNSET
         report.waited_for = msgspec.json.decode(asked)["call"] if asked else UNSET
         return report

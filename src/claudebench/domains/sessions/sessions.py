@@ -59,12 +59,12 @@ async def list_(
     """List agent sessions with their activity and task, including those that ended in the last ten minutes."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
     replies = await asyncio.gather(*(store.read_latest(name, request.limit) for name in names))
-    found = [
+    sessions = [
         describe_session(workspace, now_ms, row, members.own_machine)
         for workspace, (now_ms, *rows) in zip(names, replies, strict=True)
         for row in rows
     ]
-    latest = sorted(found, key=lambda each: each.active_ms)[: request.limit]
+    latest = sorted(sessions, key=lambda session: session.active_ms)[: request.limit]
     return model.SessionList(sorted(latest, key=_sort_key))
 
 
@@ -79,7 +79,7 @@ async def get(
         session=session,
         session_id=session_id.decode(),
         subagents=subagents,
-        memory=[_memory_item(now_ms, _decode_memory(each)) for each in memory],
+        memory=[_memory_item(now_ms, _decode_memory(entry)) for entry in memory],
         started_ms=_age_ms(now_ms, started_ms) if started_ms else UNSET,
     )
 
@@ -94,11 +94,11 @@ async def list_denied(
     """
     names = await workspaces.recently_changed(context.identity, DENIED_WORKSPACES_MAX)
     replies = await asyncio.gather(*(store.read_denied(name, request.limit) for name in names))
-    found: list[model.DeniedCall] = []
+    calls: list[model.DeniedCall] = []
     for name, (now_ms, *fields) in zip(names, replies, strict=True):
         for instance, entry in zip(fields[::2], map(_decode_denied, fields[1::2]), strict=True):
-            found.append(model.DeniedCall(name, instance.decode(), entry.text, max(now_ms - entry.at, 0)))
-    return model.DeniedCalls(sorted(found, key=lambda each: each.ago_ms)[: request.limit])
+            calls.append(model.DeniedCall(name, instance.decode(), entry.text, max(now_ms - entry.at, 0)))
+    return model.DeniedCalls(sorted(calls, key=lambda call: call.ago_ms)[: request.limit])
 
 
 @handler(
@@ -118,7 +118,7 @@ async def session_end(request: model.SessionEnd, context: Context, sessions: Ses
     policy=UNLIMITED,
 )
 async def subagent_end(request: model.SubagentEnd, context: Context, sessions: SessionDirectory) -> model.EndedSession:
-    """End a subagent and release its tasks. Its session goes on."""
+    """End a subagent and release its tasks. Its session continues."""
     instance = request.instance_id or context.metadata.instance_id
     if "." not in instance:  # the session itself, in whose name subagents beyond the limit act
         return model.EndedSession([])
@@ -145,7 +145,15 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
     details = _decode_details(details_json or b"{}")
     name = instance.decode()
     shown: Literal["working", "idle", "ended"]
-    shown = "ended" if ended_ms else "working" if state == b"working" else "idle"
+    if ended_ms:
+        shown = "ended"
+    elif state == b"working":
+        shown = "working"
+    else:
+        shown = "idle"
+    machine = ""
+    if own_machine and (details.machine or process):  # only sessions on the server's machine have a process
+        machine = details.machine or own_machine
     silent_after_ms = SILENT_CALL_MS if calling == b"1" else SILENT_MS
     return model.SessionInfo(
         workspace=workspace,
@@ -159,13 +167,13 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
         silent=bool(shown == "working" and seen_ms and _age_ms(now_ms, seen_ms) >= silent_after_ms),
         seen_ms=_age_ms(now_ms, seen_ms) if seen_ms else UNSET,
         waits_for=awaited.decode() or UNSET,
-        deadlock=[_needed_file(*each) for each in deadlock] or UNSET,
+        deadlock=[_needed_file(holder, key) for holder, key in deadlock] or UNSET,
         kind=details.kind or UNSET,
         parent=name.rpartition(".")[0] or UNSET,
         plan=plan.decode(errors="ignore") or UNSET,
         task=model.SessionTask(f"t-{n}", model.read_text_start(text)) if n else UNSET,
         person=(member_of(name) or OWNER) if own_machine else UNSET,
-        machine=(own_machine and (details.machine or (process and own_machine))) or UNSET,
+        machine=machine or UNSET,
     )
 
 

@@ -178,7 +178,10 @@ class SessionStore:
         )
 
     async def find_worker_task(self, workspace: str, instance: str, named: str = "") -> str:
-        """Return the id of the task for which a worker has started a session, or ''. A hook has `named` it."""
+        """Return the id of the task for which a worker started a session, or ''.
+
+        `named` is the task id that a hook has sent. It is stored if the session has none yet.
+        """
         n = await self.connection.run(WORKER_TASK, workspace, self.given_ms(), instance, named[2:])
         return f"t-{n}" if n else ""
 

@@ -63,7 +63,7 @@ class Handover(NamedTuple):
 
 
 class WrittenText(NamedTuple):
-    """The task that has the text, 0 for none, and the session that reads it soon, '' for none.
+    """The destination of a comment or message: its task (0 for none), and the session that reads it ('' for none).
 
     `reader_state` is `working` or `idle`, or '' if the session has sent no hook yet.
     """
@@ -106,7 +106,7 @@ class SessionTaskStore:
         if not number:
             return Change(position.decode(), NoFreeTask(*fields))
         comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
-        former_directory, directory = (_decode_place(each or b"{}").directory for each in sessions)
+        former_directory, directory = (_decode_place(details or b"{}").directory for details in sessions)
         handover = Handover(
             read_task(number, StoredTask(*fields[:6])),
             comments,
@@ -128,7 +128,7 @@ class SessionTaskStore:
         return Change(position.decode(), first)
 
     async def finish(self, origin: Origin, n: int | None, outcome: Outcome, summary: str, **facts: Any) -> Change[int]:
-        """End the task `n`, or the only one that the session works on, and return its number. `facts` are results."""
+        """End the task `n`, or the session's only task, and return its number. `facts` are added to its result."""
         texts = _encode(summary), _encode({"summary": summary, **facts})
         reply = await self.connection.change(FINISH, origin, "" if n is None else n, outcome, *texts)
         return _numbered(reply)
@@ -141,7 +141,7 @@ class SessionTaskStore:
         return Change(position.decode(), WrittenText(number, reader.decode(), (state or b"").decode()))
 
     async def send(self, origin: Origin, to: str, by: str, text: str) -> Change[WrittenText]:
-        """Send a message of a person to the session `to`, and write it on its task."""
+        """Send a user's message to the session `to`, and write it on its task."""
         position, number, reader, state = await self.connection.change(SEND, origin, to, by, _encode(text))
         return Change(position.decode(), WrittenText(number, reader.decode(), state.decode()))
 
@@ -159,9 +159,8 @@ class SessionTaskStore:
         arguments = given_ms, instance, worker_task or ""
         free, fields, memory = await self.connection.run(RECALL, workspace, *arguments)
         rows = (fields[start : start + 8] for start in range(0, len(fields), 8))
-        return SessionWork(
-            free, [(read_task(n, StoredTask(*stored)), comments) for n, *stored, comments in rows], memory
-        )
+        tasks = [(read_task(n, StoredTask(*stored)), comments) for n, *stored, comments in rows]
+        return SessionWork(free, tasks, memory)
 
     async def offer(self, origin: Origin, prompt_id: str = "") -> Change[Task | None]:
         """Return the next free task if the session works through the list and has begun the task of the last offer."""
@@ -169,8 +168,8 @@ class SessionTaskStore:
         return Change(position.decode(), read_task(n, StoredTask(*stored)) if n else None)
 
 
-def _is_same_tree(one: str, other: str) -> bool:
-    return f"{one}/".startswith(f"{other}/") or f"{other}/".startswith(f"{one}/")
+def _is_same_tree(directory: str, other: str) -> bool:
+    return f"{directory}/".startswith(f"{other}/") or f"{other}/".startswith(f"{directory}/")
 
 
 def _numbered(reply: list[Any]) -> Change[int]:
@@ -199,9 +198,9 @@ def earlier_work(handover: Handover) -> str:
     """Return the comments on a task, and what its former session touched while it had the task."""
     comments = (f"{comment.by}: {comment}" for comment in map(_decode_memory, handover.comments))
     entries = (
-        each for each in map(_decode_memory, handover.memory) if handover.began_ms <= each.at <= handover.ended_ms
+        entry for entry in map(_decode_memory, handover.memory) if handover.began_ms <= entry.at <= handover.ended_ms
     )
-    facts = [f"{handover.former} {each}" for each in entries if each.kind in LABELS]
+    facts = [f"{handover.former} {entry}" for entry in entries if entry.kind in LABELS]
     if handover.former_directory and facts:
         directory = quote_name(handover.former_directory)
         facts.insert(0, f"{handover.former} worked in {directory}; look there for changes without a commit")
@@ -217,7 +216,7 @@ def describe_work(instance: str, work: SessionWork) -> str:
         (
             *describe_tasks(instance, work),
             "What you did before, newest first:",
-            *(f"- {_decode_memory(each)}" for each in work.memory),
+            *(f"- {_decode_memory(entry)}" for entry in work.memory),
             *(f"- {comment.by} commented: {comment}" for comment in comments),
         )
     )
@@ -232,7 +231,7 @@ def describe_tasks(instance: str, work: SessionWork) -> Iterator[str]:
         elif task.assigned_to:
             yield f"Your former task {task.id} ({text}) belongs to {task.assigned_to} now."
         else:
-            yield f"You worked on the shared task {task.id}: {text}. To go on, call next_task with this id."
+            yield f"You worked on the shared task {task.id}: {text}. To continue, call next_task with this id."
     if work.free and not work.tasks:
         yield f"The shared list of this repository has free tasks ({work.free}). If the user wants one, call next_task."
 
@@ -240,10 +239,11 @@ def describe_tasks(instance: str, work: SessionWork) -> Iterator[str]:
 def join_lines(lines: Iterable[str]) -> str:
     """Join lines as long as they fit into PACKET_CHARACTERS.
 
-    Texts of other agents are in them. Their own lines are indented, so that none passes for one of the server.
+    Continuation lines are indented, so that another agent's text cannot pass for a line from the server.
     """
     packet = ""
-    for line in ("\n    ".join(each.splitlines()) for each in lines):
+    for text in lines:
+        line = "\n    ".join(text.splitlines())
         if len(packet) + len(line) >= PACKET_CHARACTERS:
             break
         packet += f"{line}\n"

@@ -117,8 +117,8 @@ class TodoStore:
         `todos` has each `Todo` or `TodoChange` as JSON, `subject` is that of the event.
         """
         items = [
-            (each.get("id", ""), each.get("removed", False), *(each.get(name, "") for name in _FIELDS))
-            for each in todos
+            (todo.get("id", ""), todo.get("removed", False), *(todo.get(name, "") for name in _FIELDS))
+            for todo in todos
         ]
         (position,) = await self.connection.change(
             WRITE, origin, subject, _pack(items), int(is_change), _encode({"todos": todos})
@@ -134,7 +134,7 @@ class TodoStore:
 def _read_list(instance: bytes, fields: list[bytes]) -> SessionTodos:
     items = dict(zip(fields[::2], map(_unpack, fields[1::2]), strict=True))
     ordered = (items[key] for key in sorted(items, key=_order))
-    todos = [{name: text for name, text in zip(_FIELDS, each, strict=True) if text} for each in ordered]
+    todos = [{name: text for name, text in zip(_FIELDS, values, strict=True) if text} for values in ordered]
     return SessionTodos(instance.decode(), msgspec.convert(todos, list[Todo]))
 
 

@@ -47,7 +47,7 @@ class FinishTaskRequest(AgentRequest):
         Outcome,
         Meta(
             description="completed: finished and checked. failed: nobody can do it. "
-            "given_back: another agent should go on. question: only the user can decide. split: too large, see parts"
+            "given_back: another agent should continue. question: only the user can decide. split: too large, see parts"
         ),
     ]
     summary: Annotated[
@@ -190,7 +190,7 @@ class TaskOverview(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class SendMessageRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """session.send_message."""
+    """The parameters of `session.send_message`."""
 
     to: Annotated[InstanceId, Meta(description="Name of a running agent session, such as claude-1")]
     text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
@@ -199,6 +199,6 @@ class SendMessageRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=T
 
 
 class DeliveredMessage(msgspec.Struct):
-    """`hint` states when the agent reads the message."""
+    """The confirmation of a sent message. `hint` states when the agent reads it."""
 
     hint: str

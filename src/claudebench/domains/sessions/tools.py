@@ -49,11 +49,11 @@ NO_SESSION = (
 )
 FINISH_HINT = "Do the work, then call finish_task."
 REPEATED_HINT = (
-    "You had this task already. If you cannot go on with it, call finish_task with given_back, and then next_task."
+    "You had this task already. If you cannot continue with it, call finish_task with given_back, and then next_task."
 )
 COMMENTED_HINT = "The comment is saved."
 HANDED_OVER = (
-    "{} is handed over, with your text. Do not change it now. Go on with other work; if you wait for a file, end your "
+    "{} is handed over, with your text. Do not change it now. Continue with other work; if you wait for a file, end your "
     "turn and keep your task."
 )
 NOT_HELD = "You do not have the file {}, so nothing was handed over; list_tasks shows your files."
@@ -122,24 +122,26 @@ async def next_task(
     stop = halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.call)).reached
     if stop:
         return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
-    if own := await _worker_task(context, sessions):
-        task = await context.call("task.get", id=own)
+    if worker_task := await _worker_task(context, sessions):
+        task = await context.call("task.get", id=worker_task)
         comments = join_lines(
-            f"{each.by}: {each.text}" for each in reversed(task.comments_for(context.identity.member))
+            f"{comment.by}: {comment.text}" for comment in reversed(task.comments_for(context.identity.member))
         )
         details = task.description or ""
-        hint = tool_model.FOR_WORKER.format(own)
-        return tool_model.TakenTask(id=own, text=task.text, description=details, earlier_work=comments, hint=hint)
+        hint = tool_model.FOR_WORKER.format(worker_task)
+        return tool_model.TakenTask(
+            id=worker_task, text=task.text, description=details, earlier_work=comments, hint=hint
+        )
     n = task_number(request.id) if request.id else None
-    found = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))
-    if isinstance(found, NoFreeTask):
-        return tool_model.TakenTask(hint=_why_none(found))
+    taken = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))
+    if isinstance(taken, NoFreeTask):
+        return tool_model.TakenTask(hint=_explain_no_free_task(taken))
     return tool_model.TakenTask(
-        id=found.task.id,
-        text=found.task.text,
-        description=found.description,
-        earlier_work=earlier_work(found),
-        hint=REPEATED_HINT if found.is_repeated else FINISH_HINT,
+        id=taken.task.id,
+        text=taken.task.text,
+        description=taken.description,
+        earlier_work=earlier_work(taken),
+        hint=REPEATED_HINT if taken.is_repeated else FINISH_HINT,
     )
 
 
@@ -157,13 +159,13 @@ async def add_tasks(
     tasks are added or none.
     """
     check_order(request.tasks, "tasks")
-    added = [msgspec.structs.replace(each, text=masked(each.text)) for each in request.tasks]
+    added = [msgspec.structs.replace(task, text=masked(task.text)) for task in request.tasks]
     session = _session(context)
     with loops.watch(context.caller, added):
         first = context.record_change(await tasks.add(session, added, context.identity.member))
     ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
-    if own := await _worker_task(context, sessions):
-        return tool_model.AddedTasks(ids, f"Other agents get them. Go on with {own}.")
+    if worker_task := await _worker_task(context, sessions):
+        return tool_model.AddedTasks(ids, f"Other agents get them. Continue with {worker_task}.")
     return tool_model.AddedTasks(
         ids, f"Any agent can take them now. To start one yourself, call next_task with id {ids[0]}."
     )
@@ -209,7 +211,7 @@ async def comment_task(
     to = await _find_agent(request.to, context) if request.to else ""
     _check_reader(to, context)
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
-    hint = _who_reads(written)
+    hint = _describe_delivery(written)
     if request.hand_over:  # after the text, which the agent that is woken for the file must find
         released = (await context.call("lease.hand_over", path=request.hand_over)).released
         hint = (
@@ -228,16 +230,16 @@ async def list_tasks(
 
     Call this when the user asks about progress or other agents. To start work, call next_task instead.
     """
-    total, found = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
+    total, rows = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
     leases = (await context.call("lease.list")).leases
-    hint = "To take a free task, call next_task." if found else "There are none. Add work with add_tasks."
-    if own := await _worker_task(context, sessions):
-        hint = f"Your worker holds {own} for you. Go on with it, and take no other task."
+    hint = "To take a free task, call next_task." if rows else "There are none. Add work with add_tasks."
+    if worker_task := await _worker_task(context, sessions):
+        hint = f"Your worker holds {worker_task} for you. Continue with it, and take no other task."
     if context.metadata.instance_id:
         hint = f"You are {context.metadata.instance_id}. {hint}"
     return tool_model.TaskOverview(
-        tasks=[_in_short(*each) for each in found],
-        more=total - len(found),
+        tasks=[_summarise_task(task, activity) for task, activity in rows],
+        more=total - len(rows),
         files=_files_by_agent(leases)[:SHOWN_MAX],
         hint=hint,
     )
@@ -286,17 +288,19 @@ async def _find_agent(recipient: str, context: Context) -> str:
     return holders[0]
 
 
-def _who_reads(written: WrittenText) -> str:
+def _describe_delivery(written: WrittenText) -> str:
     if written.reader:
         return f"{written.reader} {READS_WHEN[written.reader_state]}. You need not wait for an answer."
-    return COMMENTED_HINT if written.task else "Only this session keeps the text, because you work on no task. Go on."
+    return (
+        COMMENTED_HINT if written.task else "Only this session keeps the text, because you work on no task. Continue."
+    )
 
 
-def _why_none(found: NoFreeTask) -> str:
-    if not found.pending and not found.in_progress:
+def _explain_no_free_task(counts: NoFreeTask) -> str:
+    if not counts.pending and not counts.in_progress:
         return "The list is empty. Answer the user, or add work with add_tasks."
     return (
-        f"No task is free now: {found.in_progress} in progress, {found.pending} waiting for other tasks or agents. "
+        f"No task is free now: {counts.in_progress} in progress, {counts.pending} waiting for other tasks or agents. "
         "Answer the user, or call list_tasks to see them."
     )
 
@@ -309,15 +313,15 @@ def _files_by_agent(leases: Iterable[PathLease]) -> list[tool_model.AgentFiles]:
     return [
         tool_model.AgentFiles(
             agent=agent,
-            paths=found[:FILES_MAX],
-            has_more=len(found) > FILES_MAX,
+            paths=files[:FILES_MAX],
+            has_more=len(files) > FILES_MAX,
             directory=checkout.partition(":")[2] if has_several else "",
         )
-        for (agent, checkout), found in sorted(paths.items())
+        for (agent, checkout), files in sorted(paths.items())
     ]
 
 
-def _in_short(task: Task, activity: str) -> tool_model.ListedTask:
+def _summarise_task(task: Task, activity: str) -> tool_model.ListedTask:
     return tool_model.ListedTask(
         id=task.id,
         text=task.text if len(task.text) <= SHOWN_CHARACTERS else f"{task.text[: SHOWN_CHARACTERS - 1]}…",

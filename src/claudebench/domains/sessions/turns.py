@@ -49,7 +49,7 @@ class Stop(HookRequest):
 
 
 class TaskOffer(msgspec.Struct):
-    """Text that makes the agent go on, '' to let it stop."""
+    """Text that makes the agent continue, '' to let it stop."""
 
     offer: str
 
@@ -83,7 +83,7 @@ async def _describe_worker_task(task_id: str, context: Context) -> str:
     comments: list[TaskComment] = []
     with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
         comments = (await context.call("task.get", id=task_id)).comments_for(context.identity.member)
-    lines = (f"- {each.by} commented: {each.text}" for each in reversed(comments))
+    lines = (f"- {comment.by} commented: {comment.text}" for comment in reversed(comments))
     return join_lines((FOR_WORKER.format(task_id), *lines))
 
 
@@ -97,15 +97,18 @@ async def stop(
     """
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)
-    may_go_on = instance and not halts.find(context.workspace, context.identity.member)
-    may_offer = may_go_on and not (await halts.check_budgets(context.call)).reached
+    may_continue = instance and not halts.find(context.workspace, context.identity.member)
+    may_offer = may_continue and not (await halts.check_budgets(context.call)).reached
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:
-        turn = {"turnId": request.turn_id, "backgroundTasks": request.background_tasks}
-        return TaskOffer(
-            (await context.call("lease.report_turn", step="stop" if may_go_on else "abort", **turn)).advice
+        reply = await context.call(
+            "lease.report_turn",
+            step="stop" if may_continue else "abort",
+            turnId=request.turn_id,
+            backgroundTasks=request.background_tasks,
         )
+        return TaskOffer(reply.advice)
     return TaskOffer(
         f"The user wants you to work through the shared list. {task.id} is free: {quote_text(task.text)}. "
         "Call next_task to take it."

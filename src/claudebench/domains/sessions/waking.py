@@ -41,9 +41,10 @@ class Idle(HookRequest):
 
 
 class WakeState(msgspec.Struct):
-    """`woken` with a `reason` for the model; `waiting` or `over` if a reason can or cannot come.
+    """The state of an idle session.
 
-    `unknown`: the turn is not the last one that has ended.
+    `woken`: it should continue, and `reason` is the text for its model. `waiting`: it may be woken later. `over`: it
+    waits for nothing. `unknown`: the turn is not the last one that has ended.
     """
 
     state: Literal["woken", "waiting", "over", "unknown"]
@@ -51,7 +52,7 @@ class WakeState(msgspec.Struct):
 
 
 class SessionWoken(EventPayload):
-    """`reason` is the text that the model reads."""
+    """The wake-up of an idle session. `reason` is the text that the model reads."""
 
     reason: str
 
@@ -71,19 +72,19 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin = context.origin(request.instance_id or "")
     unchanged = "waiting" if request.is_waiting else "unknown"
-    found = WakeState("over", "")
+    latest = WakeState("over", "")
     due_s = 0.0
 
     async def read() -> WakeState:
-        nonlocal found, due_s
+        nonlocal latest, due_s
         if monotonic() >= due_s or not store.connection.idle.is_idle:
             halt = halts.find(context.workspace, context.identity.member)
             is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
-            found = await store.check(origin, request.prompt_id, is_halted=is_halted)
+            latest = await store.check(origin, request.prompt_id, is_halted=is_halted)
             due_s = monotonic() + store.connection.idle.pause_s
-        return found
+        return latest
 
-    awaited = AwaitedState("", RELEASES, read, lambda each: each.state != unchanged, lambda _: CHECK_EVERY_S, "work")
+    awaited = AwaitedState("", RELEASES, read, lambda wake: wake.state != unchanged, lambda _: CHECK_EVERY_S, "work")
     return await waits.wait(context, awaited, request.wait_ms / 1000)
 
 

@@ -19,7 +19,7 @@ local function close(i)
     if is_free(t) then reply[#reply + 1] = t.n end
   end
   redis.call('DEL', k_inst(i))
-  redis.call('HDEL', k_work(i), 'keepGoing', 'startedFor') -- a session that returns does not go on by itself
+  redis.call('HDEL', k_work(i), 'keepGoing', 'startedFor') -- a session that returns does not continue by itself
   redis.call('ZREM', k_alive, i)
   redis.call('ZREM', k_offline, i)
   redis.call('HSET', k_session(i), 'ended', now_ms)

@@ -24,9 +24,15 @@ if n == '' and to ~= '' then t = current_tasks(to)[1]
 elseif n ~= '' or current_tasks(session)[1] then t, refusal = choose(session, n) end
 if refusal then return refusal end
 
-local reader = to ~= '' and to or t and comment_reader(t) or ''
+local reader = to
+if to == '' and t then reader = comment_reader(t) or '' end
 if not send_message(reader, session, t and t.n, text) then reader = '' end
 remember(session, 'written', to == '' and text or '"to ' .. to .. ': ' .. string.sub(text, 2))
-local position = t and add_comment(t.n, session, text)
-  or emit('session.message_written', session, '{"text":' .. text .. (to ~= '' and ',"to":"' .. to .. '"' or '') .. '}')
+local position
+if t then
+  position = add_comment(t.n, session, text)
+else
+  local recipient = to ~= '' and ',"to":"' .. to .. '"' or ''
+  position = emit('session.message_written', session, '{"text":' .. text .. recipient .. '}')
+end
 return {position, t and t.n or 0, reader, reader ~= '' and redis.call('HGET', k_session(reader), 'state') or ''}

@@ -8,7 +8,8 @@
 -- `silent_call_ms`. Subagents, and sessions that have sent no hook, are left out. Of more than SCANNED_MAX live
 -- instances or questions, the others are not counted.
 local SCANNED_MAX = 1000
-local counts, asking = {working = 0, idle = 0, silent = 0, waiting = 0}, {}
+local counts = {working = 0, idle = 0, silent = 0, waiting = 0}
+local asking = {}
 local questions = redis.call('ZRANGE', k_questions, 0, SCANNED_MAX - 1, 'WITHSCORES')
 for at = 1, #questions, 2 do asking[redis.call('HGET', k_question(questions[at]), 'session') or ''] = true end
 for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_alive, '(' .. now_ms, '+inf', 'LIMIT', 0, SCANNED_MAX)) do

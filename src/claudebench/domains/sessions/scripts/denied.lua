@@ -7,11 +7,12 @@
 local SESSIONS_MAX = 20
 local reply = {now_ms}
 for _, i in ipairs(redis.call('ZREVRANGE', k_recent, 0, SESSIONS_MAX - 1)) do
-  local found = 0
+  local count = 0
   for _, entry in ipairs(redis.call('LRANGE', k_memory(i), 0, -1)) do
-    if found < tonumber(limit) and string.find(entry, '"kind":"denied"', 1, true) then
-      reply[#reply + 1], reply[#reply + 2] = i, entry
-      found = found + 1
+    if count < tonumber(limit) and string.find(entry, '"kind":"denied"', 1, true) then
+      reply[#reply + 1] = i
+      reply[#reply + 1] = entry
+      count = count + 1
     end
   end
 end

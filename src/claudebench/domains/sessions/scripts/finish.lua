@@ -10,7 +10,8 @@ local session = acting_for(actor, n)
 if session ~= actor and n == '' then n = redis.call('HGET', k_work(actor), 'ended') or '' end
 local t, refusal = choose(session, n)
 if refusal then return refusal end
-local id, is_mine = 't-' .. t.n, t.owner == session
+local id = 't-' .. t.n
+local is_mine = t.owner == session
 if not is_mine or t.status ~= 'in_progress' then
   local latest, given_back = unpack(redis.call('HMGET', k_work(session), 'task', 'givenBack'))
   local gave_back = given_back == tostring(t.n)
@@ -22,7 +23,7 @@ if not is_mine or t.status ~= 'in_progress' then
     return refuse(CONFLICT, 'you do not work on ' .. id .. '; call next_task with this `id` to take it')
   elseif t.owner == '' then
     return refuse(STALE,
-      'the task ' .. id .. ' was taken from this session and is free again; call next_task with this `id` to go on')
+      'the task ' .. id .. ' was taken from this session and is free again; call next_task with this `id` to continue')
   end
   return refuse(STALE, 'the task ' .. id .. ' went to ' .. t.owner
     .. ' while this session was silent; leave it to them, and call list_tasks')

@@ -7,7 +7,8 @@
 -- ARGV  given_ms member n within_ms
 -- Returns {session, report, call that has no approval}, each '' if there is none. The last two are JSON objects.
 local t = running_task(n, '')
-local facts, reply = t and member_of(t.owner) == member and read_facts(t) or {}, {'', '', ''}
+local facts = t and member_of(t.owner) == member and read_facts(t) or {}
+local reply = {'', '', ''}
 for name, fact in pairs(facts) do
   if fact.is_read and now_ms - fact.ms > tonumber(within_ms) then facts[name] = nil
   elseif name == 'session' then reply[1] = fact.value

@@ -4,7 +4,10 @@
 -- KEYS  recent subagents
 -- ARGV  given_ms limit
 -- Returns {now_ms, row, ...}, see session_row. Sessions that ended more than ENDED_MS ago are left out.
-local SCANNED_MAX, SUBAGENTS_MAX, ENDED_MS, ENDED = 500, 20, 600000, 9
+local SCANNED_MAX = 500
+local SUBAGENTS_MAX = 20
+local ENDED_MS = 600000
+local ENDED = 9 -- position of the end time in a session_row
 local reply = {now_ms}
 for _, i in ipairs(redis.call('ZREVRANGE', k_recent, 0, SCANNED_MAX - 1)) do
   if #reply > tonumber(limit) then break end

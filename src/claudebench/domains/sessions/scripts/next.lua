@@ -10,10 +10,12 @@
 -- own details, 1 if the session had the task already}.
 local limits = capabilities(actor)
 if not limits then return refuse(NOT_FOUND, 'this session is not registered; start a new one', 'instanceId', actor) end
-local t, holder = nil, actor
+local t = nil
+local holder = actor
 if n == '' then t = current_tasks(actor)[1] or pick_untried(actor, limits)
 else
-  t, holder = load_task(n), acting_for(actor, n)
+  t = load_task(n)
+  holder = acting_for(actor, n)
   if not t then return refuse(NOT_FOUND, 'there is no task t-' .. n .. '; call list_tasks to see the tasks') end
 end
 local is_new = t and not (t.status == 'in_progress' and t.owner == holder)

@@ -11,7 +11,8 @@
 
 -- Deletes what is stored about agent sessions that ended long ago.
 -- Defines delete_old_sessions(), which deletes up to two. Above SESSIONS_MAX the oldest are deleted earlier.
-local SESSIONS_MAX, SESSION_KEPT_MS = 10000, 2592000000
+local SESSIONS_MAX = 10000
+local SESSION_KEPT_MS = 2592000000
 local function delete_session(i)
   for _, subagent in ipairs(redis.call('HVALS', k_subagents(i))) do
     redis.call('UNLINK', k_session(subagent), k_memory(subagent))
@@ -30,7 +31,8 @@ local function delete_old_sessions()
   end
 end
 
-local INSTANCES_MAX, SUBAGENTS_MAX = 10000, 1000
+local INSTANCES_MAX = 10000
+local SUBAGENTS_MAX = 1000
 local index = parent == '' and k_sessions or k_subagents(parent)
 local instance = redis.call('HGET', index, id)
 local renamed = not instance and former ~= '' and redis.call('HGET', index, former)
@@ -45,11 +47,17 @@ if not instance and parent ~= '' and redis.call('HLEN', index) >= SUBAGENTS_MAX 
 
 local function is_taken(name) return redis.call('EXISTS', k_inst(name), k_session(name)) > 0 end
 if not instance then
-  instance = renamed or parent ~= '' and parent .. '.' .. redis.call('HLEN', index) + 1
-    or is_person == '1' and not is_taken(agent) and agent
-  local refusal = not instance and use_number(k_agents, agent, number, is_taken(agent .. '-' .. number))
-  if refusal then return refusal end
-  instance = instance or agent .. '-' .. number
+  if renamed then
+    instance = renamed
+  elseif parent ~= '' then
+    instance = parent .. '.' .. (redis.call('HLEN', index) + 1)
+  elseif is_person == '1' and not is_taken(agent) then
+    instance = agent
+  else
+    instance = agent .. '-' .. number
+    local refusal = use_number(k_agents, agent, number, is_taken(instance))
+    if refusal then return refusal end
+  end
   if renamed then redis.call('HDEL', index, former) end
   redis.call('HSET', index, id, instance)
 end

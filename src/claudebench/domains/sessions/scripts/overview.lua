@@ -3,12 +3,15 @@
 -- KEYS  task ls session
 -- ARGV  statuses limit
 -- Returns {total, n, doc, row, text, question, activity of the holder, n, ...}; it stops after PAGE_BYTES.
-local PAGE_BYTES, OWNER = 1048576, 3 -- position in the row, see store_task
-local reply, bytes = {0}, 0
+local PAGE_BYTES = 1048576
+local OWNER = 3 -- position in the row, see store_task
+local reply = {0}
+local bytes = 0
 for status in string.gmatch(statuses, '%S+') do
   local is_open = status == 'pending' or status == 'in_progress'
   reply[1] = reply[1] + redis.call('ZCARD', k_ls(status, 'created'))
-  local order, read = is_open and 'priority' or 'updated', is_open and 'ZRANGE' or 'ZREVRANGE'
+  local order = is_open and 'priority' or 'updated'
+  local read = is_open and 'ZRANGE' or 'ZREVRANGE'
   for _, n in ipairs(redis.call(read, k_ls(status, order), 0, limit - 1)) do
     local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'text', status == 'pending' and 'result' or '')
     bytes = bytes + #fields[1]

@@ -7,7 +7,8 @@
 -- Returns {free tasks, {n, doc, row, result, error, text, metadata, comments, ...}, memory}. Without a task in
 -- progress, the list has the task that the session worked on last, if it is not finished.
 if n ~= '' then join_run(instance, n) else redis.call('HDEL', k_work(instance), 'startedFor') end
-local tasks, held = current_tasks(instance), {}
+local tasks = current_tasks(instance)
+local held = {}
 if not tasks[1] then
   local last = load_task(redis.call('HGET', k_work(instance), 'task') or 0)
   tasks = last and not finished(last) and {last} or {}

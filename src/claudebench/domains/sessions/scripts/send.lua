@@ -1,4 +1,4 @@
--- send: sends a message of a person to an agent session.
+-- send: sends a user's message to an agent session.
 --
 -- uses  presence sweep session task agent_sessions refuse event
 -- KEYS  inst session
@@ -6,7 +6,8 @@
 -- `text` is a JSON string. Returns {position, n, reader, state of the reader} like comment_task.lua. An instance that
 -- is no session reads no messages, so only its task gets the text. The message is also a comment on the task of the
 -- session, so that the next agent gets it.
-local is_session, t = redis.call('EXISTS', k_inst(to), k_session(to)) == 2, current_tasks(to)[1]
+local is_session = redis.call('EXISTS', k_inst(to), k_session(to)) == 2
+local t = current_tasks(to)[1]
 if not is_session and not t then
   return refuse(NOT_FOUND,
     'no agent ' .. to .. ' is running here, so nobody would read the message; write a comment on a task instead')

@@ -6,10 +6,11 @@
 -- With `session`, it is the task for which a worker has started this session, and `n` is '' or the same. Without it,
 -- `epoch` can be ''. `report` is JSON. Returns the number of the task, 0 if no worker has started the session.
 if session ~= '' then
-  local own, own_epoch = started_for(session)
-  if not own then return 0 end
-  if n ~= '' and n ~= own then return refuse(CONFLICT, 'your only task is t-' .. own .. '; leave out `id`') end
-  n, epoch = own, own_epoch
+  local task_n, task_epoch = started_for(session)
+  if not task_n then return 0 end
+  if n ~= '' and n ~= task_n then return refuse(CONFLICT, 'your only task is t-' .. task_n .. '; leave out `id`') end
+  n = task_n
+  epoch = task_epoch
 end
 local t = running_task(n, epoch)
 if not t then return refuse(STALE, 'the task t-' .. n .. ' has ended or was taken from your worker; stop now') end

@@ -5,29 +5,44 @@
 -- ARGV  given_ms actor meta subject items is_change payload
 -- `items` is a list of {id, is removed, content, status, active form} (MessagePack); an empty text is unchanged.
 -- Without an actor, nothing is stored, and only the event is appended. Returns {position}.
-local TODOS_MAX, LISTS_MAX, KEPT_MS, PLAN_BYTES = 1000, 1000, 604800000, 200
-local former, todos, count, keeps_others = {}, {}, 0, is_change == '1'
+local TODOS_MAX = 1000
+local LISTS_MAX = 1000
+local KEPT_MS = 604800000
+local PLAN_BYTES = 200
+local previous = {}
+local todos = {}
+local count = 0
+local keeps_others = is_change == '1'
 local fields = actor ~= '' and redis.call('HGETALL', k_todos(actor)) or {}
 for at = 1, #fields, 2 do
-  former[fields[at]], count = fields[at + 1], count + 1
+  previous[fields[at]] = fields[at + 1]
+  count = count + 1
   if keeps_others then todos[fields[at]] = fields[at + 1] end
 end
-for at, item in ipairs(cmsgpack.unpack(items)) do
-  local id, kept = item[1] ~= '' and item[1] or tostring(at), {'', 'pending', ''}
-  if keeps_others and former[id] then kept = cmsgpack.unpack(former[id]) end
-  for field = 1, 3 do
-    if item[field + 2] ~= '' then kept[field] = item[field + 2] end
+for at, change in ipairs(cmsgpack.unpack(items)) do
+  local id, is_removed, content, status, active_form = unpack(change)
+  if id == '' then id = tostring(at) end
+  local todo = {'', 'pending', ''} -- content, status, active form
+  if keeps_others and previous[id] then todo = cmsgpack.unpack(previous[id]) end
+  for field, text in ipairs({content, status, active_form}) do
+    if text ~= '' then todo[field] = text end
   end
-  todos[id] = not item[2] and kept[1] ~= '' and cmsgpack.pack(kept) or nil
+  if is_removed or todo[1] == '' then todos[id] = nil else todos[id] = cmsgpack.pack(todo) end
 end
 
-local values, is_equal, done, current = {}, true, 0, ''
+local values = {}
+local is_equal = true
+local done = 0
+local current = ''
 for id, value in pairs(todos) do
-  is_equal = is_equal and former[id] == value
-  local todo = cmsgpack.unpack(value)
-  if todo[2] == 'completed' then done = done + 1 end
-  if todo[2] == 'in_progress' then current = ', now: ' .. string.sub(todo[1], 1, PLAN_BYTES) end
-  if #values < 2 * TODOS_MAX then values[#values + 1], values[#values + 2] = id, value end
+  is_equal = is_equal and previous[id] == value
+  local content, status = unpack(cmsgpack.unpack(value))
+  if status == 'completed' then done = done + 1 end
+  if status == 'in_progress' then current = ', now: ' .. string.sub(content, 1, PLAN_BYTES) end
+  if #values < 2 * TODOS_MAX then
+    values[#values + 1] = id
+    values[#values + 1] = value
+  end
 end
 if actor ~= '' and is_equal and #values == 2 * count then return {last_position()} end
 if actor ~= '' then

@@ -8,14 +8,15 @@
 -- set_work(i, field, value, ...), which changes fields of work:i. acting_for(i, n) returns the session of a subagent if
 -- the subagent ends or annotates the task of its session, else i. Without `n`, a subagent that had a task of its own
 -- means that one, so that a repeated call does not end another task.
-local HELD_MAX, WORK_KEPT_MS = 1000, 604800000
+local HELD_MAX = 1000
+local WORK_KEPT_MS = 604800000
 local function current_tasks(i)
-  local found = {}
+  local tasks = {}
   for _, n in ipairs(redis.call('ZRANGE', k_held(i), 0, HELD_MAX - 1)) do
     local t = load_task(n)
-    if t.status == 'in_progress' then found[#found + 1] = t end
+    if t.status == 'in_progress' then tasks[#tasks + 1] = t end
   end
-  return found
+  return tasks
 end
 
 local function acting_for(i, n)
@@ -29,7 +30,8 @@ end
 
 local function choose(i, n)
   if n == '' then
-    local tasks, names = current_tasks(i), {}
+    local tasks = current_tasks(i)
+    local names = {}
     for at, t in ipairs(tasks) do names[at] = 't-' .. t.n end
     if tasks[2] then
       return nil, refuse(CONFLICT, 'you work on ' .. table.concat(names, ', ') .. '; pass the `id` of one of them')
@@ -54,11 +56,13 @@ end
 
 -- Defines comments_for(n, i) -> the comments on a task, without those of guests other than the person of i.
 local function comments_for(n, i)
-  local found, own = {}, person(member_of(i))
+  local comments = {}
+  local reader = person(member_of(i))
   for _, comment in ipairs(redis.call('LRANGE', k_comments(n), 0, -1)) do
-    if (string.match(comment, '^{"at":%d+,"guest":"([^"]+)"') or own) == own then found[#found + 1] = comment end
+    local guest = string.match(comment, '^{"at":%d+,"guest":"([^"]+)"')
+    if not guest or guest == reader then comments[#comments + 1] = comment end
   end
-  return found
+  return comments
 end
 
 -- Defines join_run(i, n), for a session that a worker has started for the task n.
@@ -73,8 +77,8 @@ end
 -- Offers of tasks to a session that works through the list.
 -- Defines wants_task(i), whether i has no task and has taken up its last offer; and offer_task(i, t).
 local function wants_task(i)
-  local work = redis.call('HMGET', k_work(i), 'keepGoing', 'offered')
-  return work[1] == '1' and not work[2] and not current_tasks(i)[1]
+  local keep_going, offered = unpack(redis.call('HMGET', k_work(i), 'keepGoing', 'offered'))
+  return keep_going == '1' and not offered and not current_tasks(i)[1]
 end
 
 local function offer_task(i, t)
@@ -112,17 +116,18 @@ end
 -- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is that of
 -- find_deadlock if i has to hand over a file, else empty. The task can be that for which a worker runs the session.
 local function session_row(i)
-  local instance = redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan')
+  local incarnation, offline_ms, plan = unpack(redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan'))
   local row = redis.call('HMGET', k_session(i), 'details', 'process', 'state', 'activity', 'since', 'seen', 'calling',
     'ended')
-  for at = 1, 7 do row[at] = row[at] or '' end
-  row[8] = not instance[1] and (row[8] or '0') or instance[2] or ''
+  local ended_ms = table.remove(row) or '0'
+  if incarnation then ended_ms = offline_ms or '' end -- a registered session has ended only if it is offline
+  for at = 1, #row do row[at] = row[at] or '' end
   table.insert(row, 1, i)
   local awaited = awaited_path(i)
   local n, text = current_task(i)
-  local run = n == 0 and row[9] == '' and session_of(i) == i and running_task(started_for(i))
+  local run = n == 0 and ended_ms == '' and session_of(i) == i and running_task(started_for(i))
   if run and member_of(run.owner) == member_of(i) then n, text = task_with_text(run.n) end
-  for _, value in ipairs({instance[3] or '', awaited, n, text}) do row[#row + 1] = value end
+  for _, value in ipairs({ended_ms, plan or '', awaited, n, text}) do row[#row + 1] = value end
   local deadlock = awaited ~= '' and find_deadlock(i) or {}
   row[#row + 1] = deadlock[1] and deadlock[1][1] == i and deadlock or {}
   return row
