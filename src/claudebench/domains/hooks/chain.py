@@ -217,8 +217,11 @@ class HookChain:
                 continue
             if decision.decision == "deny":
                 return _add_warnings(decision, state)
-            if _apply_decision(decision, state) and (denied := await self._recheck(links[:index], state)):
-                return _add_warnings(denied, state)
+            was_rewritten = _apply_decision(decision, state)
+            if was_rewritten:
+                denial = await self._recheck(links[:index], state)
+                if denial:
+                    return _add_warnings(denial, state)
         return _result(state)
 
     def is_new_warning(self, agent: str, warning: str) -> bool:
@@ -233,6 +236,7 @@ class HookChain:
         return True
 
     async def _recheck(self, earlier: Iterable[ChainLink], state: _ChainState) -> Decision | None:
+        """Run the earlier links that check rewrites on the rewritten call. Return the first denial, if any."""
         for link in earlier:
             if link.rechecks_rewrites:
                 decision = await self._run_link(link, state)
@@ -302,9 +306,12 @@ def _apply_decision(decision: Decision, state: _ChainState) -> bool:
     """Merge a decision into the state; return whether it rewrote the parameters."""
     state.warnings += [warning for warning in decision.warnings if warning not in state.warnings]
     state.effects = decision.effects or state.effects
-    if decision.decision == "ask":  # with a second one, the question is about more than a file
-        first = msgspec.structs.replace(state.strictest, file_use="", only_discards=False)
-        state.strictest = decision if state.strictest is ALLOW else first
+    if decision.decision == "ask":
+        if state.strictest is ALLOW:
+            state.strictest = decision
+        else:
+            # The first question stays, but an approved file or a snapshot is no longer enough to answer it.
+            state.strictest = msgspec.structs.replace(state.strictest, file_use="", only_discards=False)
     if decision.decision == "rewrite":
         state.call = state.call.with_params(decision.modified)
         state.rewrite = decision

@@ -34,9 +34,9 @@ _log_rule_file_error = ThrottledLog.to_log("error")
 
 def _services(server: Services) -> Iterable[object]:
     data_dir = server.settings.data_dir.resolve()
-    own = (str(data_dir), str(server.settings.audit_key_path.resolve()))
-    guard = Guard(builtin_rules(), own_directories=own, on_error=_log_guard_failure)
-    process = GuardProcess(guard, own_directories=own, on_error=_log_guard_failure)
+    protected_paths = (str(data_dir), str(server.settings.audit_key_path.resolve()))
+    guard = Guard(builtin_rules(), own_directories=protected_paths, on_error=_log_guard_failure)
+    process = GuardProcess(guard, own_directories=protected_paths, on_error=_log_guard_failure)
     guard_link = ChainLink(
         name=GUARD_HOOK,
         decide=process.decide,

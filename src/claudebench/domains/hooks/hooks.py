@@ -42,6 +42,7 @@ from claudebench.undo.snapshots import Snapshots
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.agents.adapter import Dialog
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
     from claudebench.guard.model import FailMode, SharedEffects
@@ -181,8 +182,8 @@ class HookReports:
 
     async def append(self, origin: Origin, type_: str, subject: str, payload: bytes) -> Change[str]:
         """Append an event, and return the unread messages of the actor as text for its model, '' for none."""
-        position, *found = await self.connection.change(APPEND, origin, type_, subject, payload)
-        messages = [_decode_message(message) for message in found]
+        position, *unread = await self.connection.change(APPEND, origin, type_, subject, payload)
+        messages = [_decode_message(message) for message in unread]
         lines = [str(message) for message in messages if not message.by]
         if others := [str(message) for message in messages if message.by]:
             lines += [MESSAGES_HEADING, *others, MESSAGES_ANSWER]
@@ -216,34 +217,32 @@ async def pre_tool(  # noqa: PLR0917 - the services
     rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
     call = _tool_call(request, root, context)
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
-    decision = await deny_halted(request, context, halts, budget.reached) or questions.recall(
-        await chain.decide(call, rule_set), call, context
-    )
+    decision = await deny_halted(request, context, halts, budget.reached)
+    if decision is None:
+        decision = questions.recall(await chain.decide(call, rule_set), call, context)
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
-    decided = await protect_other_agents(decision, call, context, is_watching=is_watching)
+    # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.
+    verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
-    if saving and (is_watching or decided.decision != "deny"):
+    if saving and (is_watching or verdict.decision != "deny"):
         await saving.save()
-        decided = await saving.reconsider(decided)
+        verdict = await saving.reconsider(verdict)
     if decision.warnings and context.metadata.instance_id:
-        agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
-        new = (each for each in decided.warnings if each not in decision.warnings or chain.is_new_warning(agent, each))
-        decided = msgspec.structs.replace(decided, warnings=tuple(new))
-    decision = ALLOW if is_watching else _require_recording(decided, call, spool)
-    dialog = AgentDialog(
-        request.dialog if request.can_ask else "none", request.wait_ms, request.worker_task is not None
-    )
-    if request.worker_task and decision.reason:  # the end of its turn is the end of its program
+        verdict = _drop_repeated_warnings(verdict, decision.warnings, chain, context)
+    decision = ALLOW if is_watching else _require_recording(verdict, call, spool)
+    dialog_kind: Dialog = request.dialog if request.can_ask else "none"
+    dialog = AgentDialog(dialog_kind, request.wait_ms, is_unattended=request.worker_task is not None)
+    if request.worker_task and decision.reason:  # a worker's agent cannot wait for a file: it exits after its turn
         decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
-        asking = halts.interrupt(
-            context.workspace, context.identity.member, questions.ask(decision, call, dialog, context)
-        )
-        decision = await (saving.pause(asking) if saving else asking) or decision
+        question = questions.ask(decision, call, dialog, context)
+        asking = halts.interrupt(context.workspace, context.identity.member, question)
+        answer = await (saving.pause(asking) if saving else asking)
+        decision = answer or decision
     decision = _deny_unsupported(decision, request, call)
     if decision.rule_id != HALTED:  # a halt can begin while the call waits
         decision = await deny_halted(request, context, halts) or decision
@@ -251,9 +250,9 @@ async def pre_tool(  # noqa: PLR0917 - the services
         summary = summary | saving.finish(decision)
     questions.remember(call, request.tool_use_id, decision, context, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
-    if is_watching and decision.allow and decided.decision != "allow":
-        fields = _decision_payload(request, summary, decided, rule_set.version, took_us)
-        payload = _encode(fields | {"decision": "allow", "wouldBe": decided.decision})
+    if is_watching and decision.allow and verdict.decision != "allow":
+        fields = _decision_payload(request, summary, verdict, rule_set.version, took_us)
+        payload = _encode(fields | {"decision": "allow", "wouldBe": verdict.decision})
     else:
         payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
@@ -269,7 +268,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
 async def permission_request(
     request: requests.PermissionRequest, context: Context, questions: CallQuestions, halts: Halts, snapshots: Snapshots
 ) -> requests.PermissionAnswer:
-    """Ask a person in the queue of all questions, while or before an agent asks its own user."""
+    """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
         waiting.has_dialog = True
@@ -278,13 +277,16 @@ async def permission_request(
     answer = await halts.interrupt(context.workspace, context.identity.member, asking)
     if halted := await deny_halted(request, context, halts):
         answer = requests.PermissionAnswer("deny", halted.reason or "")
-    if answer and answer.decision != "none" and request.agent in SERIAL_AGENTS and not context.is_closed:
-        # The call has not run yet, so what was changed during the wait is not its work.
-        for waiting in snapshots.list_open(context.workspace, author := name_author(request, context)):
+    if not answer:
+        return requests.PermissionAnswer("none")
+    if answer.decision != "none" and request.agent in SERIAL_AGENTS and not context.is_closed:
+        # Take the snapshot again: the call has not run yet, so it did not make the changes during the wait.
+        author = name_author(request, context)
+        for waiting in snapshots.list_open(context.workspace, author):
             snapshots.end(context.workspace, author, waiting.key, has_run=False)
             if answer.decision == "allow":
                 await snapshots.begin(waiting.key, waiting.start)
-    return answer or requests.PermissionAnswer("none")
+    return answer
 
 
 @handler(
@@ -332,8 +334,10 @@ async def receive_event(
     payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
     await _append(log, context, request, "hook.received", payload)
     if request.event in requests.ABORTS:
-        calls = snapshots.list_open(context.workspace, author := name_author(request, context))
-        snapshots.end(context.workspace, author, is_late=len(calls) > 1 or any(each.has_dialog for each in calls))
+        author = name_author(request, context)
+        calls = snapshots.list_open(context.workspace, author)
+        is_late = len(calls) > 1 or any(call.has_dialog for call in calls)
+        snapshots.end(context.workspace, author, is_late=is_late)
         await context.call("lease.report_turn", step="abort", turnId=request.turn_id)
     return requests.HookProcessed(processed=True)
 
@@ -370,6 +374,15 @@ def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str
         own_workspace=context.workspace,
         own_instance=context.metadata.instance_id,
     )
+
+
+def _drop_repeated_warnings(
+    decision: Decision, chain_warnings: Sequence[str], chain: HookChain, context: Context
+) -> Decision:
+    """Remove the hook chain's warnings that this agent received recently. Other warnings are always kept."""
+    agent = f"{context.metadata.session_id}/{context.metadata.instance_id}"  # subagents share a session
+    warnings = [text for text in decision.warnings if text not in chain_warnings or chain.is_new_warning(agent, text)]
+    return msgspec.structs.replace(decision, warnings=tuple(warnings))
 
 
 async def _wait_briefly(stored: asyncio.Future[bool]) -> bool:
@@ -454,7 +467,7 @@ async def deny_halted(
     """Return the decision on a tool call if its agent is halted, or has `reached` a budget.
 
     If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
-    If the agent goes on after the halt, its task is done in the end. To write a note is not to go on.
+    A later call that is not denied shows that the agent resumed its work, unless it only writes a comment.
     """
     halt = halts.find(context.workspace, context.identity.member)
     if request.worker_task and (halt or reached or not request.tool.endswith("comment_task")):
@@ -464,9 +477,8 @@ async def deny_halted(
     if not halt:
         return Decision("deny", f"{reached.notice}. {OVER_BUDGET}", HALTED, severity="high") if reached else None
     count = halts.count_denial(context.metadata.instance_id)
-    return Decision(
-        "deny", f"{halt.notice}. {HALTED_FIRST if count == 1 else HALTED_AGAIN.format(count)}", HALTED, severity="high"
-    )
+    advice = HALTED_FIRST if count == 1 else HALTED_AGAIN.format(count)
+    return Decision("deny", f"{halt.notice}. {advice}", HALTED, severity="high")
 
 
 def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
@@ -476,15 +488,18 @@ def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
         return UNSET
     if not context.identity.may_change(halt.member):
         return f"Halted: {halt.notice}. When an operator has ended the halt, ask the agent to continue."
-    return f"Halted: {halt.reason}. To go on, run `claudebench resume` in a terminal, then ask the agent to continue."
+    return (
+        f"Halted: {halt.reason}. To continue, run `claudebench resume` in a terminal, then ask the agent to continue."
+    )
 
 
 async def _stop_at_budget(request: requests.PreTool, context: Context, used: BudgetUse | UnsetType) -> str | UnsetType:
+    """Return the message with which an agent stops at a used-up budget, or UNSET if no budget is used up."""
     if not used:
         return UNSET
     if request.worker_task and request.agent not in ENDS_TURN:
         await context.sleep(WORKER_STOPS_WITHIN_S)  # its worker ends the program before it pays for another request
-    return f"Stopped: {used.notice}. To go on, run `{used.next_step}`, then ask the agent to continue."
+    return f"Stopped: {used.notice}. To continue, run `{used.next_step}`, then ask the agent to continue."
 
 
 async def protect_other_agents(
@@ -515,8 +530,10 @@ async def protect_other_agents(
     if not answer.question or decision.decision == "deny":
         return decision
     reason = answer.question
-    if decision.decision == "ask":  # with its own rule id, a remembered answer would also cover this
-        reason = f"{reason.rpartition('. ')[0]}, and {decision.reason}"
+    if decision.decision == "ask":
+        # Combine both questions under UNCOMMITTED, so that a remembered answer to the rule does not approve both.
+        without_advice = reason.rpartition(". ")[0]
+        reason = f"{without_advice}, and {decision.reason}"
     return Decision("ask", reason, UNCOMMITTED, decision.modified, decision.warnings, "high", command=decision.command)
 
 

@@ -86,14 +86,14 @@ ABORTS = ("Interrupt", "StopFailure")
 """The events of a turn that the user or an error has ended. The agent sends no `hook.stop` then."""
 TurnId = Annotated[MetadataText | None, Meta(description="Id that the agent gives the turn")]
 BackgroundTasks = Annotated[
-    Annotated[int, Meta(ge=0)] | None, Meta(description="Number of its commands and subagents that go on, if known")
+    Annotated[int, Meta(ge=0)] | None, Meta(description="Number of its commands and subagents that continue, if known")
 ]
 
 
 class PostTool(HookRequest):
     tool: Tool
     result: Raw
-    goes_on: Annotated[bool, Meta(description="Whether the command goes on in the background")] = False
+    goes_on: Annotated[bool, Meta(description="Whether the command continues in the background")] = False
     params: Annotated[Any, Meta(description="Parameters of a call that has no id")] = None
     ran_ms: Annotated[float, Meta(description="How long it ran after a dialog was answered; 0 if unknown")] = 0
 
@@ -128,7 +128,7 @@ class HookDecision(msgspec.Struct, rename="camel", kw_only=True):
 
 
 class PermissionAnswer(msgspec.Struct, omit_defaults=True):
-    """The answer of a person to the question of an agent, or `none` if nobody has answered here."""
+    """The user's answer to the question of an agent, or `none` if nobody has answered here."""
 
     decision: Literal["allow", "deny", "none"]
     reason: str = ""

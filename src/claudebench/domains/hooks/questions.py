@@ -31,12 +31,12 @@ CALLS_KEPT = 10_000
 APPROVED_S = 60.0  # a dialog follows at once; another server may have decided on a later call
 DIALOG_MAX_MS = 3_600_000
 AGENT_RULE = Decision("ask", "the permission settings of the agent require an approval.")
-DENIED = "do not try it in another way; go on with other work, or ask the user what to do instead."
-LATER = "Go on with other work. You get a message when the user has answered; then repeat exactly this call."
+DENIED = "do not try it in another way; continue with other work, or ask the user what to do instead."
+LATER = "Continue with other work. You get a message when the user has answered; then repeat exactly this call."
 UNATTENDED_WAIT_MS = 60_000  # the task can wait for a person without a worker
 UNATTENDED = (
     "Nobody is here to approve it, so do not repeat it or try it in another way. If the task needs it, call "
-    "finish_task with question, and name the call. Otherwise go on without it."
+    "finish_task with question, and name the call. Otherwise continue without it."
 )
 ANSWERED_THERE = "it was answered in the dialog of the agent"
 STOPPED = "the call was stopped"
@@ -45,9 +45,9 @@ _encode = msgspec.json.Encoder().encode
 
 
 class AgentDialog(NamedTuple):
-    """When an agent asks its own user, and how long it waits for the reply to its hook.
+    """An agent's permission dialog: when it opens, and how long the agent waits for the reply to its hook.
 
-    A worker has started an agent that `is_unattended`.
+    `is_unattended` is true if a worker started the agent.
     """
 
     kind: Dialog
@@ -56,7 +56,7 @@ class AgentDialog(NamedTuple):
 
 
 class DecidedCall(NamedTuple):
-    """The id of a call, what the guard has asked about it, and until when an approval answers its dialog."""
+    """A recent tool call: its id, the guard's question, and until when an approval also answers its dialog."""
 
     tool_use_id: str = ""
     decision: Decision = AGENT_RULE
@@ -88,7 +88,7 @@ class CallQuestions:
         return decision
 
     async def ask(self, decision: Decision, call: ToolCall, dialog: AgentDialog, context: Context) -> Decision:
-        """Return the answer of a person to an `ask`. Without one, the agent opens its dialog, or the call is denied."""
+        """Return the user's answer to an `ask`. Without one, the agent opens its dialog, or the call is denied."""
         try:
             answer = await self._wait_for_answer(DecidedCall("", decision), _rewritten(call, decision), dialog, context)
         except ClaudeBenchError:
@@ -124,7 +124,7 @@ class CallQuestions:
     async def answer_dialog(
         self, call: ToolCall, dialog: AgentDialog, context: Context, *, in_script: bool = False
     ) -> PermissionAnswer:
-        """Return the answer of a person to the permission dialog of an agent, or `none` if its own dialog decides.
+        """Return the user's answer to the permission dialog of an agent, or `none` if its own dialog decides.
 
         An agent `in_script` waits only for a question of the guard, and no longer than one without a dialog.
         """
@@ -154,6 +154,7 @@ class CallQuestions:
         return ""
 
     async def _wait_for_answer(self, asked: DecidedCall, call: ToolCall, dialog: AgentDialog, context: Context) -> Any:
+        """Open a question and wait for the answer. Close the question if the agent can no longer use an answer."""
         answer = await context.call(
             "approval.request",
             tool=call.tool,
@@ -163,7 +164,7 @@ class CallQuestions:
             reason=asked.decision.consequence,
             ruleId=asked.decision.rule_id or "",
             because=asked.decision.because,
-            allowAlso=_describe_also(asked.decision),
+            allowAlso=_describe_file_approval(asked.decision),
         )
         if answer.state != "open":
             return answer
@@ -179,12 +180,17 @@ class CallQuestions:
             with suppress(ClaudeBenchError):
                 await context.call("approval.close", id=answer.id, reason=STOPPED)
             raise
-        if context.is_closed and context.caller.connection and not context.caller.connection.is_direct:
+        connection = context.caller.connection
+        if context.is_closed and connection and not connection.is_direct:
             if dialog.kind == "open":  # other agents repeat the call, and find the same question
                 answer = await context.call("approval.close", id=answer.id, reason=DISCONNECTED)
         elif answer.state == "open" and (dialog.kind != "none" or context.is_closed):
-            stopped = ANSWERED_THERE if dialog.kind == "open" else STOPPED
-            reason = stopped if context.is_closed else "the agent asks in its own dialog"
+            if not context.is_closed:
+                reason = "the agent asks in its own dialog"
+            elif dialog.kind == "open":
+                reason = ANSWERED_THERE
+            else:
+                reason = STOPPED
             answer = await context.call("approval.close", id=answer.id, reason=reason)
         return answer
 
@@ -203,7 +209,7 @@ class CallQuestions:
         can_wait = dialog.wait_ms and answer.age_ms < self._wait_max_ms(dialog._replace(kind="none"))
         if dialog.is_unattended and not can_wait:
             return f"{because} The user has not approved this call{waited}. {UNATTENDED}"
-        advice = "To go on waiting, repeat exactly this call now." if can_wait else LATER
+        advice = "To keep waiting, repeat exactly this call now." if can_wait else LATER
         return (
             f"{because} The user has not approved this call{waited} (question {answer.id}). {advice} The user can "
             f"type: claudebench approval allow {answer.id}"
@@ -213,11 +219,13 @@ class CallQuestions:
 def describe_for_dialog(asked: Decision) -> str:
     """Return the text that a person reads in the permission dialog of an agent, beside the call."""
     rule = asked.rule_id and f"(ClaudeBench rule: {asked.rule_id})"
-    return " ".join(filter(None, (asked.consequence, rule, _describe_also(asked))))
+    return " ".join(filter(None, (asked.consequence, rule, _describe_file_approval(asked))))
 
 
-def _describe_also(asked: Decision) -> str:
-    return asked.file_use and f"If you allow it, this rule no longer asks this session about {asked.file_use}."
+def _describe_file_approval(asked: Decision) -> str:
+    if not asked.file_use:
+        return ""
+    return f"If you allow it, this rule no longer asks this session about {asked.file_use}."
 
 
 def _identify_file(asked: Decision, call: ToolCall, context: Context) -> object:
@@ -229,7 +237,7 @@ def _rewritten(call: ToolCall, decision: Decision) -> ToolCall:
 
 
 def _identify(call: ToolCall, context: Context) -> int:
-    """Return the same number for the events of one call. A dialog can add a description."""
+    """Return a key that all events of one call share. It ignores descriptions, which a dialog can add."""
     params = call.params
     if isinstance(params, dict):
         params = {name: value for name, value in params.items() if name not in NOTE_FIELDS}

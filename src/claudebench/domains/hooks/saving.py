@@ -1,4 +1,4 @@
-"""Has the files of a checkout saved before a tool call can change them."""
+"""Takes a snapshot of a checkout before a tool call can change its files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from claudebench.undo.snapshots import Snapshots
 
 SUMMARY_MAX = 300  # characters
-LOOK_S = 0.5  # for uncommitted work, if the snapshot has used up the wait
+MIN_SEARCH_S = 0.5  # time to search for uncommitted work, even if the snapshot has used up the wait
 ELSEWHERE = CallSnapshot("the server runs on another machine, or as another user")
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
@@ -41,7 +41,7 @@ def name_author(request: HookRequest, context: Context) -> str:
 
 
 def name_call(request: PreTool | PostTool) -> str:
-    """Return what the events before and after a call have in common. Gemini and Copilot send no id."""
+    """Return the key that matches the events before and after a call. Gemini and Copilot send no id."""
     params = request.params if isinstance(request.params, dict) else {}
     return request.tool_use_id or f"{request.tool} {params.get('file_path') or params.get('path')}"
 
@@ -68,7 +68,7 @@ class CallSaving:
         context: Context,
         snapshots: Snapshots,
     ) -> Self | None:
-        """Return None for a call that only reads, or that is certainly in no checkout."""
+        """Prepare the snapshot for a call. Return None if the call only reads, or is certainly in no checkout."""
         writes = effects.writes
         is_local = context.caller.is_local
         if not writes or context.workspace == CHECK_WORKSPACE:
@@ -96,12 +96,18 @@ class CallSaving:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
 
     async def reconsider(self, decision: Decision) -> Decision:
-        """Let a call discard its agent's own saved work, and ask before it discards any work that is not saved."""
+        """Adjust a decision to the result of the snapshot.
+
+        A call that discards work needs approval if the snapshot failed. A call that discards only its agent's own
+        saved work needs no approval and no warning for that.
+        """
         problem = self.snapshot.problem
         reasons = self.effects.discard_reasons
         is_at_stake = reasons is not None  # without a look at the disk, the rules decide
-        if self.is_local and self.snapshot.is_in_checkout and self.effects.destroyed and (reasons or problem):
-            is_at_stake |= problem != SWITCHED_OFF
+        can_inspect = self.is_local and self.snapshot.is_in_checkout
+        if can_inspect and self.effects.destroyed and (reasons or problem):
+            if problem != SWITCHED_OFF:
+                is_at_stake = True  # assumed if the inspection fails
             with suppress(Exception):  # too slow, or a damaged repository, which raises any error
                 is_at_stake = await self._is_work_at_stake()
         if problem and is_at_stake:
@@ -112,27 +118,31 @@ class CallSaving:
             return replace(decision, decision="ask", reason=reason, rule_id="not-undoable", severity="high")
         if problem or is_at_stake or not reasons or decision.modified is not None:
             return decision
-        decision = replace(decision, warnings=tuple(each for each in decision.warnings if each not in reasons))
+        decision = replace(decision, warnings=tuple(warning for warning in decision.warnings if warning not in reasons))
         return replace(ALLOW, warnings=decision.warnings) if decision.only_discards else decision
 
     async def _is_work_at_stake(self) -> bool:
+        """Return whether the call destroys uncommitted work that has no snapshot, or is not its agent's own."""
         problem = self.snapshot.problem
-        until_s = max(self.began_s + self.snapshots.wait_s, monotonic() + LOOK_S)
+        until_s = max(self.began_s + self.snapshots.wait_s, monotonic() + MIN_SEARCH_S)
 
         def find() -> dict[str, str]:
             from claudebench.undo.losses import find_uncommitted  # noqa: PLC0415 - it would delay the start
 
-            # Who has switched undo off does not want a question for each `rm scratch.txt`.
-            globs = [each for each in self.effects.destroyed if problem != SWITCHED_OFF or not os.path.isfile(each[0])]  # noqa: PTH113
-            found = (file for glob, kind in globs for file in find_uncommitted(glob, kind, until_s))
-            return dict(islice(found, 1 if problem else None))
+            # A user who has switched undo off does not want a question for each `rm scratch.txt`.
+            globs = list(self.effects.destroyed)
+            if problem == SWITCHED_OFF:
+                globs = [(glob, kind) for glob, kind in globs if not os.path.isfile(glob)]  # noqa: PTH113
+            uncommitted = (file for glob, kind in globs for file in find_uncommitted(glob, kind, until_s))
+            limit = 1 if problem else None  # without a snapshot, one file is enough to decide
+            return dict(islice(uncommitted, limit))
 
         async with asyncio.timeout(until_s - monotonic()):
             files = await asyncio.to_thread(find)
             return bool(files) if problem else not await self.snapshots.request("is_own_work", self.start, files)
 
     async def pause(self, asking: Awaitable[Decision | None]) -> Decision | None:
-        """Return the answer of a person, and save again. What was changed during the wait is not the call's work."""
+        """Await the user's answer, then take a new snapshot: the call did not make the changes during the wait."""
         self._cancel()
         answer = await asking
         if answer and answer.decision != "deny":
@@ -140,10 +150,11 @@ class CallSaving:
         return answer
 
     def finish(self, decision: Decision) -> dict[str, str]:
-        """Take the final decision, and return fields for its event."""
+        """Cancel the snapshot if the call is denied. Return additional fields for the `hook.decided` event."""
         if decision.decision == "deny":
             self._cancel()
-        return {"notSaved": self.snapshot.problem} if self.snapshot.problem and decision.decision != "deny" else {}
+            return {}
+        return {"notSaved": self.snapshot.problem} if self.snapshot.problem else {}
 
     def _cancel(self) -> None:
         self.snapshots.end(self.start.workspace, self.start.agent, name_call(self.request), has_run=False)

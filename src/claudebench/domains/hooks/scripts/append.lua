@@ -7,7 +7,9 @@
 -- comment, and returns with the task after a compaction. Any other becomes part of the session's memory. The first can
 -- be those of the server, about files that are free now and answers of the user. Returns {position, message, ...}.
 local MESSAGE_BYTES = 6000
-local reply, bytes, read = {emit(type, subject, payload)}, 0, 0
+local reply = {emit(type, subject, payload)}
+local bytes = 0
+local read = 0
 if actor == '' then return reply end
 if type == 'hook.prompted' then redis.call('HDEL', k_session(actor), 'idleAfter') end
 
@@ -17,7 +19,8 @@ end
 for _, message in ipairs(redis.call('LRANGE', k_unread(actor), 0, -1)) do
   bytes = bytes + #message
   if read > 0 and bytes > MESSAGE_BYTES then break end
-  read, reply[#reply + 1] = read + 1, message
+  read = read + 1
+  reply[#reply + 1] = message
   if not string.find(message, '"task":"', 1, true) then add_to_memory(actor, message) end
 end
 if read > 0 then
