@@ -26,11 +26,11 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
     Each candidate has the kinds of files that the command discards: `tracked`, `untracked`, or both.
     """
     checkouts: dict[str, CommittedFiles] = {}
-    found: dict[object, AuthoredFile] = {}
+    uncommitted: dict[object, AuthoredFile] = {}
     with ExitStack() as opened:
-        for each, kinds in candidates:
-            root = each.location.checkout.partition(":")[2]
-            path = each.location.path
+        for lease, kinds in candidates:
+            root = lease.location.checkout.partition(":")[2]
+            path = lease.location.path
             try:
                 # It would delay the start of the server. After an update, its files can be gone.
                 from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415
@@ -38,15 +38,19 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
                 if root not in checkouts:
                     checkouts[root] = opened.enter_context(CommittedFiles(root))
                 files = checkouts[root]
-                is_lost = _has_changes(each, files) and ("tracked" if files.is_tracked(path) else "untracked") in kinds
+                if not _has_changes(lease, files):
+                    continue
+                kind = "tracked" if files.is_tracked(path) else "untracked"
+                is_lost = kind in kinds
             except Exception:  # noqa: BLE001 - a repository that cannot be read may have uncommitted changes
                 is_lost = os.path.lexists(f"{root}/{path}")
             if is_lost:
-                found.setdefault((each.location, each.author), each)
-    return [*found.values()]
+                uncommitted.setdefault((lease.location, lease.author), lease)
+    return [*uncommitted.values()]
 
 
 def _has_changes(lease: AuthoredFile, files: CommittedFiles) -> bool:
+    """Return whether the file still has uncommitted changes that were made during the lease."""
     began_s = time() - lease.began_ago_ms / 1000
     ended_s = time() - lease.ended_ago_ms / 1000
     changed_s = float("inf")
@@ -54,5 +58,5 @@ def _has_changes(lease: AuthoredFile, files: CommittedFiles) -> bool:
         changed_s = os.lstat(lease.location.absolute.partition(":")[2]).st_ctime
     if changed_s < began_s - CLOCK_ERROR_S or not files.differs(lease.location.path):
         return False  # a call that has leased a file can still be denied, or fail
-    # What somebody has changed after the lease is not its work, unless that was never committed.
+    # If the file changed after the lease, the holder's changes are still at risk unless a commit has saved them.
     return changed_s <= ended_s or not files.was_committed_since(lease.location.path, began_s)

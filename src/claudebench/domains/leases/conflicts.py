@@ -41,7 +41,9 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
     holder = first.holder
     path = quote_name(first.location.path)
     more = len(held) - 1
-    files = path if not more else f"{path} and {more} other file{'s' if more > 1 else ''} of this call"
+    files = path
+    if more:
+        files += f" and {more} other file{'s' if more > 1 else ''} of this call"
     if not is_named:
         again = f" This is denial {times} for the same reason." if times > 1 else ""
         return (
@@ -81,27 +83,29 @@ def _alternatives(held: HeldFile, session: str) -> str:
 
 
 def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
-    """Return how a session goes on that waits in a circle. All of them read that the same one has to give way."""
-    (giver, file), (receiver, _) = deadlock[0], deadlock[-1]
+    """Return instructions for a session in a deadlock. All its sessions read that the same one must give way."""
+    giver, file = deadlock[0]
+    _, awaited_file = deadlock[1]
+    receiver, _ = deadlock[-1]
     path = quote_name(file.path)
-    awaited = quote_name(deadlock[1][1].path)
+    awaited = quote_name(awaited_file.path)
     start = f"{denied.holder} is changing {quote_name(denied.location.path)}{_purpose(denied)}. " if denied else ""
     start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
     if session != giver:
         return f"{start} {giver} is asked to hand {path} over to {receiver}, so keep yours. {WAIT}"
     to = "" if IN_WORKSPACE in receiver else f'to: "{receiver}", '
-    whole = quote_text(file.absolute.partition(":")[2])
+    absolute_path = quote_text(file.absolute.partition(":")[2])
     return (
         f"{start} You began to wait last, so you give way: call comment_task now with {to}handOver: "
-        f"{whole} and a text on the state of your changes. They stay in the file. "
+        f"{absolute_path} and a text on the state of your changes. They stay in the file. "
         f"Then leave {path} alone until you get {awaited}. {WAIT}"
     )
 
 
 def describe_discarded(files: Sequence[AuthoredFile]) -> str:
     """Return the question about a call that discards the changes of others."""
-    authors = _name_some(each.author for each in files)
-    paths = _name_some(quote_name(each.location.path) for each in files)
+    authors = _name_some(file.author for file in files)
+    paths = _name_some(quote_name(file.location.path) for file in files)
     advice = "To keep them, commit them first; to undo only your own changes, edit the file."
     return f"this discards uncommitted changes that {authors} made to {paths}. {advice}"
 

@@ -53,7 +53,7 @@ WORKSPACE_CACHED_S = 3_600.0  # shorter than WORKSPACE_KEPT_MS, so the store has
 WORKSPACES_CACHED_MAX = 10_000
 WITHIN_S = 3.0
 AUTHORS_WITHIN_S = 5.0
-ACTIVE_S = 600.0  # so long the last answer counts while the store does not reply
+ACTIVE_S = 600.0  # how long the last answer stays valid while the store does not reply
 REMEMBERED_MAX = 10_000
 MATCHED_MAX = 1_000  # leased files that are compared with a glob
 SHOWN_MAX = 10  # leased files that a denial is based on
@@ -69,7 +69,7 @@ class PathsLeased(EventPayload):
 
 
 class PathsReleased(PathsLeased):
-    """The former holder and the files.
+    """Files whose leases have ended, and their former holder.
 
     `reason` is `session ended`, `task ended`, `turn ended`, `inactive`, `released` by a person, or `handed over` by the
     holder, or to an agent that it has started.
@@ -93,16 +93,18 @@ EVENTS = (
 
 
 class RepositoryWorkspaces:
+    """Finds and caches the workspace that stores each repository's leases."""
+
     def __init__(self, lookup: Lookup) -> None:
         self._lookup = lookup
         self._cached: dict[str, tuple[float, str]] = {}
 
-    async def find(self, place: str, own: str, directory: str = "") -> str:
+    async def find(self, place: str, session_workspace: str, directory: str = "") -> str:
         """Return the workspace with the leases of a place.
 
         Args:
             place: a repository, or a directory outside of repositories.
-            own: the workspace of the session.
+            session_workspace: the workspace of the session.
             directory: a path in the place, if the session works elsewhere and the path is on this machine.
 
         Raises:
@@ -111,7 +113,9 @@ class RepositoryWorkspaces:
         since_s, workspace = self._cached.get(place, (-WORKSPACE_CACHED_S, ""))
         if monotonic() - since_s < WORKSPACE_CACHED_S:
             return workspace
-        default = (await asyncio.to_thread(find_workspace, directory) if directory else "") or own
+        default = session_workspace
+        if directory:
+            default = await asyncio.to_thread(find_workspace, directory) or session_workspace
         workspace = (await self._lookup.set_default(f"leases {place}", default.encode(), WORKSPACE_KEPT_MS)).decode()
         self._cached.pop(place, None)
         self._cached[place] = monotonic(), workspace
@@ -138,7 +142,7 @@ class CallPart:
     @property
     def workplace(self) -> tuple[str, str]:
         """A repository and a checkout that the call changes."""
-        places = (*(each.parent for each in self.files), *(each.directory for each in self.globs), *self.directories)
+        places = (*(file.parent for file in self.files), *(glob.directory for glob in self.globs), *self.directories)
         return places[0].workplace
 
 
@@ -193,9 +197,10 @@ class PathLeases:
         change = await self._store.report_turn(context.origin(), request)
         is_idle, deadlock = change.result
         session = context.metadata.instance_id.partition(".")[0]
-        for workspace in self._elsewhere.pop((context.workspace, session), ()) if is_idle else ():
-            origin = _origin_in(workspace, context)
-            await self._store.leave(origin, origin.actor, "turn ended")
+        if is_idle:
+            for workspace in self._elsewhere.pop((context.workspace, session), ()):
+                origin = _origin_in(workspace, context)
+                await self._store.leave(origin, origin.actor, "turn ended")
         return Change(change.position, conflicts.describe_deadlock(deadlock, session) if deadlock else "")
 
     async def find(self, path: str | None, limit: int, context: Context, *, for_all: bool = False) -> list[FoundLease]:
@@ -210,11 +215,11 @@ class PathLeases:
             (location,) = await self._finder.locate_files([path], context.caller.host)
             relative = location.path
             names = [await self._find_workspace(location.parent, context)]
-        found = []
+        leases = []
         for name in names:
             now_ms, held = await self._store.list(name, relative, limit)
-            found += [FoundLease(name, max(now_ms - each.since_ms, 0), each) for each in held]
-        return [each for each in found if not location or each.held.location == location][:limit]
+            leases += [FoundLease(name, max(now_ms - file.since_ms, 0), file) for file in held]
+        return [lease for lease in leases if not location or lease.held.location == location][:limit]
 
     async def _take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
         """Take the leases of one workspace after the other. Nearly always there is one: that of the session."""
@@ -227,8 +232,9 @@ class PathLeases:
             change = await self._take_in(workspace, part, workplace, request, context)
             others = [*dict.fromkeys((*answer.others, *change.result.others))]
             answer = LeaseAnswer(change.result.denial, answer.warnings + change.result.warnings, others)
-            position = change.position if is_own else position
-            if not is_own and part.files:
+            if is_own:
+                position = change.position
+            elif part.files:
                 session = context.workspace, context.metadata.instance_id.partition(".")[0]
                 _remember(self._elsewhere, session, {workspace, *self._elsewhere.get(session, ())})
             if answer.denial:
@@ -240,19 +246,26 @@ class PathLeases:
         address = context.caller.host
         parts = defaultdict[str, CallPart](CallPart)
         cwd, *directories = await self._finder.locate([request.cwd or "/", *request.directories], address)
-        for each in directories or [cwd]:
-            parts[await self._find_workspace(each, context, cwd)].directories.append(each)
+        for directory in directories or [cwd]:
+            parts[await self._find_workspace(directory, context, cwd)].directories.append(directory)
         for file in await self._finder.locate_files(request.files, address):
             parts[await self._find_workspace(file.parent, context, cwd)].files[file] = None
-        for glob in await self._locate_globs(request.globs, address) if request.globs else ():
-            parts[await self._find_workspace(glob.directory, context, cwd)].globs.append(glob)
+        if request.globs:
+            for glob in await self._locate_globs(request.globs, address):
+                parts[await self._find_workspace(glob.directory, context, cwd)].globs.append(glob)
         return cwd, parts
 
     async def _locate_globs(self, globs: Iterable[str], address: str) -> list[LeasedGlob]:
-        split = [glob.split("/") for glob in globs]
-        fixed = [[*takewhile(lambda name: not _WILDCARD.search(name), names)] for names in split]
-        found = await self._finder.locate(["/".join(names) or "/" for names in fixed], address)
-        return [LeasedGlob(each, names[len(start) :]) for each, names, start in zip(found, split, fixed, strict=True)]
+        """Split each glob at its first wildcard, and locate the directory before it."""
+        prefixes = []
+        wildcards = []
+        for glob in globs:
+            names = glob.split("/")
+            literal_names = [*takewhile(lambda name: not _WILDCARD.search(name), names)]
+            prefixes.append("/".join(literal_names) or "/")
+            wildcards.append(names[len(literal_names) :])
+        directories = await self._finder.locate(prefixes, address)
+        return [LeasedGlob(directory, names) for directory, names in zip(directories, wildcards, strict=True)]
 
     async def _find_discarded(self, request: TakeLeases, context: Context) -> list[AuthoredFile]:
         """Return the files with uncommitted changes of other sessions that a call would discard."""
@@ -262,29 +275,33 @@ class PathLeases:
         for glob, kind in zip(globs, request.discarded.values(), strict=True):
             if self._finder.is_local(glob.directory):
                 parts[await self._find_workspace(glob.directory, context, cwd)].append((glob, kind))
-        found = []
+        discarded = []
         for workspace, part in parts.items():
             prefix = os.path.commonprefix([glob.directory.absolute for glob, _ in part])  # noqa: RUF071 - any prefix
             if leases := await self._store.find_authors(_origin_in(workspace, context), prefix):
-                kept = await self._keep_uncommitted(_match_discarded(leases, part))
-                found += [each._replace(author=_name(each.author, workspace, context.workspace)) for each in kept]
-        return found
+                uncommitted = await self._keep_uncommitted(_match_discarded(leases, part))
+                discarded += [
+                    file._replace(author=_name_for_reader(file.author, workspace, context.workspace))
+                    for file in uncommitted
+                ]
+        return discarded
 
     async def _find_workspace(self, directory: FileLocation, context: Context, cwd: FileLocation | None = None) -> str:
         """Return the workspace that has the leases of a directory."""
         place, _ = directory.workplace
         is_elsewhere = self._finder.is_local(directory) and (cwd is None or place != cwd.workplace[0])
         path = directory.absolute.partition(":")[2] if is_elsewhere else ""
-        found = await self._repositories.find(place, context.workspace, path)
-        return found if context.identity.may_use(found) else context.workspace
+        workspace = await self._repositories.find(place, context.workspace, path)
+        return workspace if context.identity.may_use(workspace) else context.workspace
 
     async def _take_in(
         self, workspace: str, part: CallPart, workplace: tuple[str, str], request: TakeLeases, context: Context
     ) -> Change[LeaseAnswer]:
+        """Take a call's leases in one workspace. Retry once if a session in the way turns out to have ended."""
         origin = _origin_in(workspace, context)
         matches = {match: None for glob in part.globs for match in await self._find_leased(glob, origin)}
-        only_checked = [each for each in matches if each not in part.files]
-        places = [each.workplace for each in part.directories]
+        only_checked = [file for file in matches if file not in part.files]
+        places = [directory.workplace for directory in part.directories]
         watched = {repository if request.repository_wide else checkout for repository, checkout in places}
         take = partial(self._store.take, origin, [*part.files], only_checked, workplace, watched)
         change = await take(waits=not request.is_watching)
@@ -300,15 +317,17 @@ class PathLeases:
                 denial = conflicts.describe_deadlock(taken.deadlock, session.partition(".")[0], first)
             return Change(change.position, LeaseAnswer(denial, [], taken.others))
         others = dict.fromkeys(taken.others)
-        for _, checkout in places if request.directories else ():  # agents from elsewhere can have changed files there
-            found = await self._store.find_below(origin, checkout, SHOWN_MAX)
-            others |= dict.fromkeys(sorted({_name(each, workspace, context.workspace) for _, each in found}))
+        if request.directories:  # agents that work elsewhere can also have leased files in these checkouts
+            for _, checkout in places:
+                leased = await self._store.find_below(origin, checkout, SHOWN_MAX)
+                holders = {_name_for_reader(holder, workspace, context.workspace) for _, holder in leased}
+                others |= dict.fromkeys(sorted(holders))
         return Change(change.position, LeaseAnswer("", _describe_warnings(taken), [*others]))
 
     async def _forget_ended(self, origin: Origin, taken: TakenLeases) -> bool:
         """Release the files of sessions that have ended in another workspace, and return whether there were any."""
-        names = {*taken.others, *(each.holder for each in (*taken.denied, *taken.elsewhere))}
-        ended = [each for each in names if IN_WORKSPACE in each and not await self._store.is_registered(each)]
+        names = {*taken.others, *(file.holder for file in (*taken.denied, *taken.elsewhere))}
+        ended = [name for name in names if IN_WORKSPACE in name and not await self._store.is_registered(name)]
         for session in ended:
             await self._store.leave(origin, session)
         return bool(ended)
@@ -318,7 +337,7 @@ class PathLeases:
         directory, wildcards = glob
         leased = await self._store.find_below(origin, directory.absolute, MATCHED_MAX if wildcards else SHOWN_MAX)
         start = len(directory.absolute) + 1
-        return [each for each, _ in leased if _matches(each.absolute[start:].split("/"), wildcards)]
+        return [file for file, _ in leased if _matches(file.absolute[start:].split("/"), wildcards)]
 
     def _count_denials(self, session: tuple[str, str], held: HeldFile) -> int:
         key = session, held.location, held.holder, held.since_ms
@@ -336,19 +355,24 @@ def _origin_in(workspace: str, context: Context) -> Origin:
     return replace(origin, workspace=workspace, actor=session, idempotency=None)
 
 
-def _name(session: str, workspace: str, own: str) -> str:
-    """Return the name that a reader in the workspace `own` knows for a session, which `workspace` calls `session`."""
-    if workspace == own:
+def _name_for_reader(session: str, workspace: str, reader_workspace: str) -> str:
+    """Translate a session's name in `workspace` to its name in `reader_workspace`.
+
+    A session is `claude-1` in its own workspace `shop`, and `claude-1 in shop` in any other.
+    """
+    if workspace == reader_workspace:
         return session
-    return session.removesuffix(IN_WORKSPACE + own) if IN_WORKSPACE in session else session + IN_WORKSPACE + workspace
+    if IN_WORKSPACE in session:
+        return session.removesuffix(IN_WORKSPACE + reader_workspace)
+    return session + IN_WORKSPACE + workspace
 
 
-def _name_sessions(taken: TakenLeases, workspace: str, own: str) -> TakenLeases:
+def _name_sessions(taken: TakenLeases, workspace: str, reader_workspace: str) -> TakenLeases:
     def rename(files: Iterable[HeldFile]) -> list[HeldFile]:
-        return [each._replace(holder=_name(each.holder, workspace, own)) for each in files]
+        return [file._replace(holder=_name_for_reader(file.holder, workspace, reader_workspace)) for file in files]
 
-    others = [_name(each, workspace, own) for each in taken.others]
-    deadlock = tuple((_name(session, workspace, own), file) for session, file in taken.deadlock)
+    others = [_name_for_reader(session, workspace, reader_workspace) for session in taken.others]
+    deadlock = tuple((_name_for_reader(session, workspace, reader_workspace), file) for session, file in taken.deadlock)
     return TakenLeases(taken.unleased, others, rename(taken.denied), rename(taken.elsewhere), deadlock)
 
 
@@ -376,7 +400,7 @@ def _describe_warnings(taken: TakenLeases) -> list[str]:
 def _matches(names: list[str], wildcards: list[str]) -> bool:
     """Return whether a path or one of its parents matches a glob, both as lists of names.
 
-    `**` stands for any number of directories. Everything matches what follows a second one.
+    `**` stands for any number of directories. A second `**` and the rest of the glob match anything.
     """
     if "**" in wildcards:
         at = wildcards.index("**")
@@ -387,6 +411,7 @@ def _matches(names: list[str], wildcards: list[str]) -> bool:
 
 
 def _remember(values: dict[Any, Any], key: Any, value: Any) -> None:
+    """Store a value as the newest entry of a bounded cache, and evict the oldest entry if it is full."""
     values.pop(key, None)
     values[key] = value
     if len(values) > REMEMBERED_MAX:
@@ -402,8 +427,8 @@ async def take(request: model.TakeLeases, context: Context, leases: PathLeases) 
 @handler("lease.list", right="read", changes=False)
 async def list_(request: model.ListLeases, context: Context, leases: PathLeases) -> model.LeaseList:
     """List the files that agent sessions are changing, by repository and path."""
-    found = await leases.find(request.path, request.limit, context, for_all=request.all_workspaces)
-    return model.LeaseList([_describe(*each) for each in found])
+    matching = await leases.find(request.path, request.limit, context, for_all=request.all_workspaces)
+    return model.LeaseList([_describe(*lease) for lease in matching])
 
 
 @handler("lease.release", right="person")
@@ -411,17 +436,17 @@ async def release(
     request: model.ReleaseLeases, context: Context, leases: PathLeases, store: LeaseStore
 ) -> model.ReleasedLeases:
     """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
-    found = await leases.find(request.path, model.LISTED_MAX, context)
-    if not found:  # the path can be one of another machine
+    matching = await leases.find(request.path, model.LISTED_MAX, context)
+    if not matching:  # the path can be one of another machine
         listed = await leases.find(None, model.LISTED_MAX, context)
-        found = [each for each in listed if each.held.location.path == request.path]
-    allowed = [each for each in found if context.identity.may_change(member_of(each.held.holder))]
-    if found and not allowed:
-        raise Unauthorized(f"{found[0].held.holder} is the agent of another person; ask them or an operator")
-    if found := allowed:  # all are in one workspace
-        origin = replace(context.origin(), workspace=found[0].workspace)
-        context.record_change(await store.release(origin, [each.held for each in found]))
-    return model.ReleasedLeases([_describe(*each) for each in found])
+        matching = [lease for lease in listed if lease.held.location.path == request.path]
+    allowed = [lease for lease in matching if context.identity.may_change(member_of(lease.held.holder))]
+    if matching and not allowed:
+        raise Unauthorized(f"{matching[0].held.holder} is the agent of another person; ask them or an operator")
+    if allowed:  # all are in one workspace
+        origin = replace(context.origin(), workspace=allowed[0].workspace)
+        context.record_change(await store.release(origin, [lease.held for lease in allowed]))
+    return model.ReleasedLeases([_describe(*lease) for lease in allowed])
 
 
 @handler("lease.hand_over", right="work", policy=UNLIMITED)
@@ -430,12 +455,16 @@ async def hand_over(
 ) -> model.ReleasedLeases:
     """Let other sessions change one file of the calling session. Agents use `handOver` of `session.comment_task`."""
     session = context.metadata.instance_id.partition(".")[0]
-    found = await leases.find(request.path, model.LISTED_MAX, context)
-    own = [each for each in found if _name(each.held.holder, each.workspace, context.workspace) == session]
-    if own:  # all are in one workspace
-        origin = _origin_in(own[0].workspace, context)
-        context.record_change(await store.release(origin, [each.held for each in own], "handed over"))
-    return model.ReleasedLeases([_describe(*each) for each in own])
+    matching = await leases.find(request.path, model.LISTED_MAX, context)
+    held_by_caller = [
+        lease
+        for lease in matching
+        if _name_for_reader(lease.held.holder, lease.workspace, context.workspace) == session
+    ]
+    if held_by_caller:  # all are in one workspace
+        origin = _origin_in(held_by_caller[0].workspace, context)
+        context.record_change(await store.release(origin, [lease.held for lease in held_by_caller], "handed over"))
+    return model.ReleasedLeases([_describe(*lease) for lease in held_by_caller])
 
 
 @handler("lease.report_turn", right="work", policy=UNLIMITED, idempotent=True)

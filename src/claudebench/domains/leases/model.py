@@ -22,7 +22,7 @@ NOT_CHECKED = "ClaudeBench could not check whether another agent is changing the
 
 
 class TakeLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """lease.take."""
+    """The parameters of `lease.take`."""
 
     files: Annotated[Paths, Meta(description="Absolute paths of files that the call changes; 100 are leased")] = field(
         default_factory=list
@@ -54,11 +54,11 @@ class LeaseAnswer(msgspec.Struct):
 
 
 class ReportTurn(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """lease.report_turn."""
+    """The parameters of `lease.report_turn`."""
 
     step: Annotated[
         Literal["begin", "background", "stop", "abort", "subagent_end"],
-        Meta(description="What has happened; `background` is the start of a command that goes on after its call"),
+        Meta(description="What has happened; `background` is the start of a command that continues after its call"),
     ]
     turn_id: TurnId = None
     background_tasks: BackgroundTasks = None
@@ -71,7 +71,7 @@ class TurnAdvice(msgspec.Struct):
 
 
 class ListLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """lease.list."""
+    """The parameters of `lease.list`."""
 
     path: Annotated[
         Annotated[str, Meta(max_length=4096)] | None,
@@ -82,7 +82,7 @@ class ListLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_
 
 
 class ReleaseLeases(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
-    """lease.release and lease.hand_over."""
+    """The parameters of `lease.release` and `lease.hand_over`."""
 
     path: Annotated[
         Path, Meta(description="The file: an absolute path, or relative to its checkout for agents of this workspace")

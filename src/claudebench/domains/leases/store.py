@@ -104,7 +104,7 @@ class LeaseStore:
             watched: checkouts and repositories whose active sessions are returned.
             waits: whether the session then waits for the files that another one has.
         """
-        keys = [each.key for each in (*files, *only_checked)]
+        keys = [file.key for file in (*files, *only_checked)]
         position, *taken = await self.connection.change(
             TAKE, origin, _encode(keys), min(len(files), LEASED_MAX), *workplace, _encode(list(watched)), int(waits)
         )
@@ -112,10 +112,14 @@ class LeaseStore:
             return Change("", TakenLeases(0, [], [], []))
         unleased, others, denied, elsewhere, *deadlock = taken
         names = list(dict.fromkeys(map(bytes.decode, others)))
-        held = [_held_file(*row) for row in denied], [_held_file(*row) for row in elsewhere]
-        return Change(
-            position.decode(), TakenLeases(unleased, names, *held, _deadlock(deadlock[0]) if deadlock else ())
+        leases = TakenLeases(
+            unleased=unleased,
+            others=names,
+            denied=[_held_file(*row) for row in denied],
+            elsewhere=[_held_file(*row) for row in elsewhere],
+            deadlock=_deadlock(deadlock[0]) if deadlock else (),
         )
+        return Change(position.decode(), leases)
 
     async def find_below(self, origin: Origin, directory: str, limit: int) -> list[tuple[FileLocation, str]]:
         """Return files that other sessions than the actor have leased in a directory, each with its holder.
@@ -153,7 +157,7 @@ class LeaseStore:
 
     async def release(self, origin: Origin, held: Iterable[HeldFile], reason: str = "released") -> Change[int]:
         """End leases, and return how many had not ended before."""
-        leases = [(each.holder, each.location.key) for each in held]
+        leases = [(file.holder, file.location.key) for file in held]
         position, released = await self.connection.change(RELEASE, origin, _encode(leases), reason)
         return Change(position.decode(), released)
 

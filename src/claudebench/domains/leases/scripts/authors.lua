@@ -6,7 +6,8 @@
 -- `prefix` is the start of a path after its checkout. Returns {{file, session, ms since the start of the lease, ms
 -- since its end}, ...}, with at most LEASED_MAX present leases.
 local LEASED_MAX = 1000
-local session, reply = session_of(actor), {}
+local session = session_of(actor)
+local reply = {}
 local starter = redis.call('HGET', k_session(session), 'startedBy')
 local function add(lease, began_ms, ended_ms)
   local file, i = split_lease(lease)

@@ -7,7 +7,8 @@
 -- its task.
 local reply = {now_ms}
 for _, i in ipairs(redis.call('ZRANGEBYSCORE', k_active, '(' .. now_ms, '+inf')) do
-  local files, task = is_active(i) and redis.call('ZRANGE', k_leased(i), 0, -1, 'WITHSCORES') or {}, nil
+  local files = is_active(i) and redis.call('ZRANGE', k_leased(i), 0, -1, 'WITHSCORES') or {}
+  local task = nil
   for at = 1, #files, 2 do
     if path == '' or select(2, split_file(files[at])) == path then
       if #reply > tonumber(limit) then return reply end

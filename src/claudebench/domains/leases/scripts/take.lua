@@ -12,18 +12,18 @@
 -- A denial also returns the result of find_deadlock.
 
 -- The leases that other sessions have for a file.
--- Defines add_conflicts(session, file, found), which adds the leases for a file to the lists of `found`: `denied`, of
+-- Defines add_conflicts(session, file, conflicts), which sorts a file's leases into three lists: `denied`, of
 -- other active sessions; `elsewhere`, of such sessions for the same file in other checkouts; and `former`, which end
 -- when `session` leases the file. Also describe_leases(leases) -> rows as `list` returns them, at most SHOWN_MAX.
 local SHOWN_MAX = 20
-local function add_conflicts(session, file, found)
+local function add_conflicts(session, file, conflicts)
   local in_all_checkouts = string.match(file, '^%Z*%z%Z*%z')
   for _, lease in ipairs(redis.call('ZRANGEBYLEX', k_leases,
       '[' .. in_all_checkouts, '(' .. in_all_checkouts .. '\255')) do
     local leased, holder = split_lease(lease)
     local is_same = leased == file
-    if is_other(session, holder) then table.insert(is_same and found.denied or found.elsewhere, lease)
-    elseif is_same then table.insert(found.former, lease) end
+    if is_other(session, holder) then table.insert(is_same and conflicts.denied or conflicts.elsewhere, lease)
+    elseif is_same then table.insert(conflicts.former, lease) end
   end
 end
 
@@ -46,7 +46,8 @@ local function forget_inactive()
   end
 end
 
-local SESSION_MAX, LEASES_MAX = 1000, 20000
+local SESSION_MAX = 1000
+local LEASES_MAX = 20000
 local session = session_of(actor)
 if not is_foreign(session) then
   if redis.call('EXISTS', k_session(session)) == 0 then return {''} end
@@ -62,24 +63,27 @@ for _, place in ipairs(cjson.decode(watched)) do
 end
 
 -- A session waits only for files that it has named. After `git add -A`, it names its own files instead.
-local new, awaited, found = {}, {}, {denied = {}, elsewhere = {}, former = {}}
+local new = {}
+local awaited = {}
+local conflicts = {denied = {}, elsewhere = {}, former = {}}
 for at, file in ipairs(cjson.decode(files)) do
   if not redis.call('ZSCORE', k_leased(session), file) then
-    local denied_before = #found.denied
-    add_conflicts(session, file, found)
+    local denied_before = #conflicts.denied
+    add_conflicts(session, file, conflicts)
     if at <= tonumber(leased_max) then
       new[#new + 1] = file
-      if waits == '1' and #found.denied > denied_before then awaited[#awaited + 1] = file end
+      if waits == '1' and #conflicts.denied > denied_before then awaited[#awaited + 1] = file end
     end
   end
 end
-if found.denied[1] then
-  local denied, holders = {}, {}
-  for at, lease in ipairs(found.denied) do denied[at], holders[at] = split_lease(lease) end
+if conflicts.denied[1] then
+  local denied = {}
+  local holders = {}
+  for at, lease in ipairs(conflicts.denied) do denied[at], holders[at] = split_lease(lease) end
   await_files(actor, awaited)
-  if actor ~= session then await_files(session, awaited) end -- the session goes on when its subagent has given up
+  if actor ~= session then await_files(session, awaited) end -- the session continues if its subagent gives up
   return {emit_paths('path.conflict', session, denied, {holders = holders}), 0, others,
-    describe_leases(found.denied), {}, find_deadlock(session)}
+    describe_leases(conflicts.denied), {}, find_deadlock(session)}
 end
 
 local free = math.min(SESSION_MAX - redis.call('ZCARD', k_leased(session)), LEASES_MAX - redis.call('ZCARD', k_leases))
@@ -88,9 +92,11 @@ while #new > math.max(free, 0) do
   table.remove(new)
   unleased = unleased + 1
 end
-for _, lease in ipairs(new[1] and found.former or {}) do
-  local file, i = split_lease(lease)
-  release_paths(i, {file}, is_active(i) and 'handed over' or 'inactive')
+if new[1] then
+  for _, lease in ipairs(conflicts.former) do
+    local file, i = split_lease(lease)
+    release_paths(i, {file}, is_active(i) and 'handed over' or 'inactive')
+  end
 end
 for _, file in ipairs(new) do add_path(session, file) end
-return {emit_paths('path.leased', session, new, {}) or '', unleased, others, {}, describe_leases(found.elsewhere)}
+return {emit_paths('path.leased', session, new, {}) or '', unleased, others, {}, describe_leases(conflicts.elsewhere)}

@@ -4,13 +4,15 @@
 -- uses  agent_sessions path_leases event
 -- KEYS  session subagents inst leased
 -- ARGV  given_ms actor meta step turn background
--- `step` is `begin`, `background` (a command goes on after its call), `stop`, `abort` or `subagent_end`. `turn` is the
+-- `step` is `begin`, `background` (a command continues after its call), `stop`, `abort` or `subagent_end`. `turn` is the
 -- id of the turn, or ''. `background` is the number of running commands and subagents, or '' if the agent does not
 -- report it. Returns {position, 1 if the session is idle, deadlock}. `deadlock` is that of find_deadlock if the session
 -- has to hand over a file before it stops, which is returned once in a turn; else it is empty.
-local FORMER_BYTES, SUBAGENTS_CHECKED = 400, 20
+local FORMER_BYTES = 400
+local SUBAGENTS_CHECKED = 20
 local session = session_of(actor)
-local key, unchanged = k_session(session), {'', 0, {}}
+local key = k_session(session)
+local unchanged = {'', 0, {}}
 if redis.call('EXISTS', key, k_inst(session)) < 2 then return unchanged end
 
 -- An interrupted subagent does not report its end, so one that has been silent for IDLE_MS does not count.
@@ -35,7 +37,7 @@ elseif actor ~= session then
   return unchanged
 elseif step == 'begin' then
   redis.call('HDEL', key, 'stopped', 'reminded')
-  -- Codex sends the prompt of a subagent in the name of its session, whose turn goes on.
+  -- Codex sends the prompt of a subagent in the name of its session, whose turn continues.
   if turn ~= '' and turn ~= current and not has_subagents() then
     local ended = ' ' .. (current or '') .. (former or ' ')
     redis.call('HSET', key, 'turn', turn, 'formerTurns', string.sub(ended, 1, FORMER_BYTES))
