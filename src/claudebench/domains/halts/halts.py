@@ -36,14 +36,14 @@ Scope = Annotated[
 
 
 class HaltAgents(EmptyRequest, kw_only=True):
-    """agent.halt."""
+    """The parameters of `agent.halt`."""
 
     reason: Annotated[str, Meta(max_length=500, description="What the agents and other people read")] = ""
     workspace: Scope = ""
 
 
 class ResumeAgents(EmptyRequest):
-    """agent.resume."""
+    """The parameters of `agent.resume`."""
 
     workspace: Scope = ""
     member: Annotated[str, Meta(max_length=24, description="For operators: end the halt that this member began")] = ""
@@ -64,7 +64,7 @@ class HaltList(msgspec.Struct):
 
 
 class HaltResult(msgspec.Struct):
-    """The halts that apply now. `unconfirmed` are the servers that did not reply within two seconds.
+    """The halts in force after a change. `unconfirmed` lists the servers that did not reply within two seconds.
 
     They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
     """
@@ -74,7 +74,7 @@ class HaltResult(msgspec.Struct):
 
 
 class AgentsHalted(EventPayload):
-    """`workspace` is '' if all agents were halted. With `member`, only those of this member were."""
+    """A halt that began. `workspace` is '' for all workspaces. With `member`, it covers only that member's agents."""
 
     workspace: str
     reason: str
@@ -82,7 +82,7 @@ class AgentsHalted(EventPayload):
 
 
 class AgentsResumed(EventPayload):
-    """`workspace` is '' if all halts were ended: those of `member`, or else those of operators."""
+    """The end of a halt begun by `member`, or else by an operator. `workspace` is '' if all such halts ended."""
 
     workspace: str
     member: str | UnsetType = UNSET
@@ -118,10 +118,11 @@ async def resume(request: ResumeAgents, context: Context, halts: Halts, workspac
     A member ends only their own halts. An operator ends those of operators, or with `member` those of a member.
     """
     workspace, member = await _find_scope(request.workspace, context, workspaces)
-    if not context.identity.may_change(member := request.member or member):
+    member = request.member or member
+    if not context.identity.may_change(member):
         raise Unauthorized(f"only {member} or an operator can end the halt of {member}")
     await halts.refresh()
-    halted = {each.workspace for each in halts.all if each.member == member}
+    halted = {active_halt.workspace for active_halt in halts.all if active_halt.member == member}
     if workspace and "" in halted and workspace not in halted:
         raise Conflict("all workspaces are halted together; end this halt with: claudebench resume")
     event = await _describe_change("agent.resumed", AgentsResumed(workspace, member or UNSET), context, workspaces)
@@ -131,7 +132,7 @@ async def resume(request: ResumeAgents, context: Context, halts: Halts, workspac
 
 @handler("agent.list_halts", right="read", consistency=Consistency.DERIVED, changes=False, policy=UNLIMITED)
 async def list_halts(request: EmptyRequest, context: Context, halts: Halts) -> HaltList:  # noqa: ARG001
-    """List the halts of agents, that of all workspaces first."""
+    """List the halts in force. A halt of all workspaces comes first."""
     return HaltList(_describe(halts, context))
 
 
@@ -140,15 +141,22 @@ COMMANDS = (halt, resume, list_halts)
 
 async def _find_scope(name: str, context: Context, workspaces: Workspaces) -> tuple[str, str]:
     """Return the full name of a workspace, and the member whose agents the caller halts; '' for all of either."""
-    workspace = name and await workspaces.find(name, context.identity, UNCHANGED)
-    return workspace, "" if context.is_operator else context.identity.member
+    workspace = await workspaces.find(name, context.identity, UNCHANGED) if name else ""
+    member = "" if context.is_operator else context.identity.member
+    return workspace, member
 
 
 def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
     return [
-        HaltInfo(each.workspace, each.reason, each.age_ms, each.member or UNSET, each.by or UNSET)
-        for each in halts.all
-        if not each.workspace or context.identity.may_use(each.workspace)
+        HaltInfo(
+            active_halt.workspace,
+            active_halt.reason,
+            active_halt.age_ms,
+            active_halt.member or UNSET,
+            active_halt.by or UNSET,
+        )
+        for active_halt in halts.all
+        if not active_halt.workspace or context.identity.may_use(active_halt.workspace)
     ]
 
 
