@@ -27,7 +27,7 @@ WorkspaceName = Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,40}\.?$(?!\n)", extra
 
 
 class MemberRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
-    """member.remove and member.rotate."""
+    """The parameters of `member.remove` and `member.rotate`."""
 
     name: Annotated[
         str,
@@ -40,7 +40,7 @@ class MemberRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class AddMember(MemberRequest):
-    """member.add."""
+    """The parameters of `member.add`."""
 
     role: Annotated[
         MemberRole,
@@ -73,9 +73,10 @@ class MemberList(msgspec.Struct):
 
 
 class ChangedMember(msgspec.Struct):
-    """`token` is shown only once, and is '' after a removal. `unconfirmed` are the servers that did not reply in time.
+    """A member after a change. `token` is shown only once, and is '' after a removal.
 
-    They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
+    `unconfirmed` lists the servers that did not reply in time. They are down or cannot reach the store. A server
+    applies the change as soon as it reaches the store.
     """
 
     member: MemberInfo
@@ -85,7 +86,7 @@ class ChangedMember(msgspec.Struct):
 
 
 class OwnIdentity(msgspec.Struct):
-    """`member` is '' for the owner of the server. `workspaces` is empty for all."""
+    """The caller's identity. `member` is '' for the server's owner. `workspaces` is empty for all."""
 
     member: str
     role: Role
@@ -94,7 +95,7 @@ class OwnIdentity(msgspec.Struct):
 
 
 class MemberChanged(EventPayload):
-    """The event about a member who `isLimited` is in the log of each of their workspaces."""
+    """A change of a member. If the member `isLimited` to some workspaces, the event is in the log of each."""
 
     name: str
     role: MemberRole
@@ -112,13 +113,15 @@ EVENTS = (
 async def add(request: AddMember, context: Context, members: Members, workspaces: Workspaces) -> ChangedMember:
     """Add a member, and return their token. The store keeps only its hash."""
     if request.name in RESERVED_NAMES:
-        raise InvalidParams(f"the name {request.name} is reserved; use the name of the person")
+        raise InvalidParams(f"the name {request.name} is reserved; use the member's name")
     if request.role == "operator" and request.workspaces:
         raise InvalidParams("an operator can add members, and so cannot be limited to workspaces; use the role member")
-    names = [
-        each[:-1] if each.endswith(EXACT) else await workspaces.find(each, context.identity, ", so nobody was added")
-        for each in request.workspaces
-    ]
+    names = []
+    for workspace in request.workspaces:
+        if workspace.endswith(EXACT):
+            names.append(workspace.removesuffix(EXACT))
+        else:
+            names.append(await workspaces.find(workspace, context.identity, ", so nobody was added"))
     token = create_token(request.name)
     url = request.url or members.public_url or members.servers.url
     member = StoredMember(
@@ -130,7 +133,7 @@ async def add(request: AddMember, context: Context, members: Members, workspaces
 
 @handler("member.rotate", right="operator")
 async def rotate(request: MemberRequest, context: Context, members: Members) -> ChangedMember:
-    """Replace the token of a member. The former one, that of their agents, and their browser sessions stop working."""
+    """Replace a member's token. Their old token, their agents' token and their browser sessions stop working."""
     token = create_token(request.name)
     member = replace(await members.find(request.name), token_hash=token.hash, agent_hash=token.for_agents().hash)
     unconfirmed = await members.change("replace", member, _describe_change("member.rotated", member, context))
@@ -149,19 +152,19 @@ async def remove(request: MemberRequest, context: Context, members: Members) -> 
 async def list_members(request: EmptyRequest, context: Context, members: Members) -> MemberList:  # noqa: ARG001
     """List the members by name. A caller that is limited to workspaces gets those who share one of them."""
     await members.refresh()
-    found = []
+    visible = []
     for name, member in sorted(members.by_name.items()):
         shared = list(filter(context.identity.may_use, member.workspaces))
         if shared or not member.workspaces:
-            found.append(MemberInfo(name, member.role, shared))
-    return MemberList(found)
+            visible.append(MemberInfo(name, member.role, shared))
+    return MemberList(visible)
 
 
 @handler("member.get_own", changes=False, right="read")
 async def get_own(request: EmptyRequest, context: Context) -> OwnIdentity:  # noqa: ARG001 - no parameters
     """Return who the caller is for this server."""
-    own = context.identity
-    return OwnIdentity(own.member, own.role, own.machine, list(own.workspaces))
+    caller = context.identity
+    return OwnIdentity(caller.member, caller.role, caller.machine, list(caller.workspaces))
 
 
 COMMANDS = (add, rotate, remove, list_members, get_own)

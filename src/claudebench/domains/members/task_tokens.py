@@ -37,7 +37,10 @@ class TaskToken(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class TaskTokens:
-    """`key` returns the key that signs for a member. It changes with the tokens of the member and of the server."""
+    """Issues and verifies task tokens.
+
+    `key` returns a member's signing key, which changes with the member's token and the server's token.
+    """
 
     key: Callable[[str], bytes]
 
@@ -60,8 +63,10 @@ class TaskTokens:
 @handler("task.create_token", right="work", changes=False)
 async def create_token(request: CreateTaskToken, context: Context, tokens: TaskTokens) -> TaskToken:
     """Return a token that can only read one task and report on it, as long as this attempt lasts."""
-    own = context.identity
-    limited = Identity("agent", own.member, own.machine, "", (context.workspace,), task=request.id, epoch=request.epoch)
+    caller = context.identity
+    limited = Identity(
+        "agent", caller.member, caller.machine, "", (context.workspace,), task=request.id, epoch=request.epoch
+    )
     return TaskToken(tokens.issue(limited))
 
 
