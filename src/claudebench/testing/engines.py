@@ -18,7 +18,7 @@ import signal
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from claudebench.core.store.connection import parse_info
 from claudebench.core.store.engine import find_engine, find_program
@@ -70,7 +70,7 @@ class _ProcessGroup(AsyncExitStack, ABC):
 
 
 class ReplicatedStore(_ProcessGroup):
-    """What Sentinel and Cluster have in common. `workspace` selects the shard, and has no meaning for Sentinel."""
+    """The base class of Sentinel and Cluster stores. `workspace` selects the shard; Sentinel ignores it."""
 
     url: str
 
@@ -167,9 +167,9 @@ class SentinelStore(ReplicatedStore):
     async def fail_over(self, workspace: str = "default", *, coordinated: bool = False) -> None:
         """Run `SENTINEL FAILOVER`. Unless `coordinated` (Valkey 9), the old primary accepts writes for 10 s more."""
         old = await self.primary(workspace)
-        mode = ["COORDINATED"] * coordinated
+        mode = ["COORDINATED"] if coordinated else []
         await eventually(lambda: self.sentinels[0].command("SENTINEL", "FAILOVER", SERVICE, *mode))
-        await eventually(lambda: _differs(self._find_primary(workspace), old))
+        await eventually(lambda: _is_new_primary(self._find_primary(workspace), old))
 
     async def restart(self, node: Store) -> None:
         """Start a killed node again, as a replica if another one has taken over."""
@@ -188,22 +188,25 @@ class SentinelStore(ReplicatedStore):
         await self.settle()
 
     async def _find_primary(self, workspace: str) -> Store | None:  # noqa: ARG002 - there is one for all
-        named = []
-        for sentinel in (each for each in self.sentinels if each.is_running):
+        epochs_and_ports = []
+        for sentinel in (node for node in self.sentinels if node.is_running):
             epoch = _fields(await sentinel.command("SENTINEL", "MASTER", SERVICE))["config-epoch"]
             _, port = await sentinel.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
-            named.append((int(epoch), int(port)))
-        return next((node for node in self._running if node.port == max(named)[1]), None)
+            epochs_and_ports.append((int(epoch), int(port)))
+        # Sentinels can disagree during a failover. The highest epoch has the newest configuration.
+        return next((node for node in self._running if node.port == max(epochs_and_ports)[1]), None)
 
     async def _has_replicas(self, primary: Store) -> bool:
-        return sum("state=online" in each for each in (await _replication(primary)).values()) == len(self._running) - 1
+        replication = await _replication(primary)
+        online = [line for line in replication.values() if "state=online" in line]
+        return len(online) == len(self._running) - 1
 
     async def _agree(self) -> bool:
         primary = await self.primary()
-        for sentinel in (each for each in self.sentinels if each.is_running):
+        for sentinel in (node for node in self.sentinels if node.is_running):
             view = _fields(await sentinel.command("SENTINEL", "MASTER", SERVICE))
             replicas = map(_fields, await sentinel.command("SENTINEL", "REPLICAS", SERVICE))
-            ready = sum(each["flags"] == "slave" for each in replicas)
+            ready = [replica["flags"] for replica in replicas].count("slave")
             seen = (view["port"], view["flags"], view["num-other-sentinels"], ready)
             if seen != (str(primary.port), "master", "2", len(self._running) - 1):
                 return False
@@ -218,7 +221,8 @@ class ClusterStore(ReplicatedStore):
     ) -> None:
         """Configure the processes; `async with` starts them. Each shard has `replicas` replicas."""
         super().__init__(folder, shards * (1 + replicas), config, program)
-        self._shards, self._bus_ports = shards, [free_port() for _ in self.nodes]
+        self._shards = shards
+        self._bus_ports = [free_port() for _ in self.nodes]
         for node, port in zip(self.nodes, self._bus_ports, strict=True):
             node.config += CLUSTER.format(port=port)
         self.url = f"redis+cluster://:{self.password}@{_addresses(self.nodes)}"
@@ -228,7 +232,7 @@ class ClusterStore(ReplicatedStore):
         old = await self.primary(workspace)
         replicas = [node for node in self._running if (await _replication(node)).get("master_port") == str(old.port)]
         await replicas[0].command("CLUSTER", "FAILOVER")
-        await eventually(lambda: _differs(self._find_primary(workspace), old))
+        await eventually(lambda: _is_new_primary(self._find_primary(workspace), old))
 
     async def move(self, workspace: str) -> None:
         """Move the slot of a workspace to another shard, key by key as `redis-cli --cluster reshard` does."""
@@ -241,7 +245,7 @@ class ClusterStore(ReplicatedStore):
         source = await self.primary(workspace)
         slot = await source.command("CLUSTER", "KEYSLOT", workspace)
         others = [
-            each for each in self._running if each is not source and (await _replication(each))["role"] == "master"
+            node for node in self._running if node is not source and (await _replication(node))["role"] == "master"
         ]
         target = others[slot % len(others)]
         source_id = await source.command("CLUSTER", "MYID")
@@ -268,8 +272,9 @@ class ClusterStore(ReplicatedStore):
             await self.enter_async_context(node)
             await node.command("CLUSTER", "SET-CONFIG-EPOCH", n + 1)
             if n < self._shards:
-                first, after = (SLOTS * each // self._shards for each in (n, n + 1))
-                await node.command("CLUSTER", "ADDSLOTSRANGE", first, after - 1)
+                first_slot = SLOTS * n // self._shards
+                last_slot = SLOTS * (n + 1) // self._shards - 1
+                await node.command("CLUSTER", "ADDSLOTSRANGE", first_slot, last_slot)
             for other, bus_port in zip(self.nodes[:n], self._bus_ports, strict=False):
                 await node.command("CLUSTER", "MEET", "127.0.0.1", other.port, bus_port)
         for n, node in list(enumerate(self.nodes))[self._shards :]:
@@ -281,19 +286,19 @@ class ClusterStore(ReplicatedStore):
         slot = await self._running[0].command("CLUSTER", "KEYSLOT", workspace)
         owners = {}
         for node in self._running:
-            own = next(row for row in await _cluster_nodes(node) if "myself" in row[2])
-            ranges = [each.split("-") for each in own[8:] if each[0] != "["]
-            if any(int(each[0]) <= slot <= int(each[-1]) for each in ranges):
-                owners[int(own[6])] = node
+            myself = next(row for row in await _cluster_nodes(node) if "myself" in row.flags)
+            ranges = [slots.split("-") for slots in myself.slots if not slots.startswith("[")]
+            if any(int(bounds[0]) <= slot <= int(bounds[-1]) for bounds in ranges):
+                owners[myself.epoch] = node
         return owners[max(owners)] if owners else None
 
     async def _agree(self) -> bool:
         views = set()
         for node in self._running:
-            rows = [row for row in await _cluster_nodes(node) if not {"fail", "fail?"} & set(row[2].split(","))]
+            rows = [row for row in await _cluster_nodes(node) if row.flags.isdisjoint({"fail", "fail?"})]
             if len(rows) != len(self._running) or "cluster_state:ok" not in await node.command("CLUSTER", "INFO"):
                 return False
-            views.add(frozenset((row[0], row[3], *row[8:]) for row in rows))
+            views.add(frozenset((row.id, row.primary_id, *row.slots) for row in rows))
         return len(views) == 1
 
 
@@ -366,21 +371,34 @@ class EtcdCluster(_ProcessGroup):
 
 
 def _addresses(processes: Sequence[LocalProcess]) -> str:
-    return ",".join(f"127.0.0.1:{each.port}" for each in processes)
+    return ",".join(f"127.0.0.1:{process.port}" for process in processes)
 
 
 def _fields(reply: list[str]) -> dict[str, str]:
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
-async def _differs(found: Any, old: Store) -> bool:
-    return await found not in (None, old)
+async def _is_new_primary(lookup: Any, old: Store) -> bool:
+    return await lookup not in (None, old)
 
 
 async def _replication(node: Store) -> dict[str, str]:
     return parse_info((await node.command("INFO", "replication")).encode())
 
 
-async def _cluster_nodes(node: Store) -> list[list[str]]:
-    """Return the rows of CLUSTER NODES: id, address, flags, primary, ping, pong, epoch, link, and the slots."""
-    return [line.split() for line in (await node.command("CLUSTER", "NODES")).splitlines()]
+class _ClusterNodeRow(NamedTuple):
+    """A line of CLUSTER NODES."""
+
+    id: str
+    flags: set[str]
+    primary_id: str
+    epoch: int
+    slots: list[str]  # `7`, `0-5460`, or a slot that is being moved, in brackets
+
+
+async def _cluster_nodes(node: Store) -> list[_ClusterNodeRow]:
+    rows = []
+    for line in (await node.command("CLUSTER", "NODES")).splitlines():
+        node_id, _address, flags, primary_id, _ping, _pong, epoch, _link, *slots = line.split()
+        rows.append(_ClusterNodeRow(node_id, set(flags.split(",")), primary_id, int(epoch), slots))
+    return rows

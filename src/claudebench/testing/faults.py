@@ -146,8 +146,8 @@ class Link:
         self.port = 0
         self._delay_s = 0.0
         self._open = {"requests": asyncio.Event(), "replies": asyncio.Event()}
-        for each in self._open.values():
-            each.set()
+        for gate in self._open.values():
+            gate.set()
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def __aenter__(self) -> Self:
@@ -159,8 +159,8 @@ class Link:
         self._server.close()
         for writer in self._writers:
             writer.transport.abort()
-        for each in self._open.values():
-            each.set()
+        for gate in self._open.values():
+            gate.set()
 
     @property
     def url(self) -> str:
@@ -204,9 +204,9 @@ class Link:
         except (OSError, asyncio.CancelledError):
             pass  # a side ended the connection, and the other one notices it; asyncio would log a cancelled callback
         finally:
-            for each in writers:
-                each.close()
-                self._writers.discard(each)
+            for stream in writers:
+                stream.close()
+                self._writers.discard(stream)
 
     async def _copy(self, direction: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(CHUNK_BYTES):

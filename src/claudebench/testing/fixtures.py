@@ -32,7 +32,8 @@ def run_worker(claudebench_server: Server, monkeypatch: pytest.MonkeyPatch) -> I
     monkeypatch.delenv(address.TOKEN_FILE_VARIABLE, raising=False)
 
     def run(worker: Worker) -> None:
-        private, stop = Worker(), Event()  # it has the connection of the environment
+        private = Worker()  # takes its connection from the variables set above
+        stop = Event()
         for name in ("client", "async_client"):
             monkeypatch.setitem(vars(worker), name, stack.enter_context(closing(getattr(private, name))))
         monkeypatch.setitem(vars(worker), "_connection", private._connection)  # noqa: SLF001 - of this project

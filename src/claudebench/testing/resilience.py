@@ -27,15 +27,16 @@ class ManualClock:
         """Create a clock at 0 seconds."""
         self.now_s = 0.0
         self._state = ProcessState(lambda: self.now_s, self._skip)
-        self._former: ProcessState | None = None
+        self._previous_state: ProcessState | None = None
 
     def __enter__(self) -> Self:
-        self._former, decorators.process_state = decorators.process_state, self._state
+        self._previous_state = decorators.process_state
+        decorators.process_state = self._state
         return self
 
     def __exit__(self, *_: object) -> None:
-        assert self._former
-        decorators.process_state = self._former
+        assert self._previous_state
+        decorators.process_state = self._previous_state
 
     def advance(self, seconds: float) -> None:
         """Let time pass. Running calls whose time is over are cancelled.
