@@ -179,7 +179,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             ge=0,
             le=3600,
             description="seconds after which Codex, Gemini and Copilot ask in their own dialog if nobody has answered; "
-            "that of Claude Code opens at once",
+            "Claude Code's dialog opens at once",
         ),
     ] = 20
     prices: Annotated[
@@ -269,23 +269,22 @@ def load(**options: Any) -> Settings:
     Raises:
         SettingsError: a name is unknown or a value is not accepted.
     """
-    given = {name: value for name, value in options.items() if value is not None}
-    _check_names(given, "the options")
+    in_options = {name: value for name, value in options.items() if value is not None}
+    _check_names(in_options, "the options")
     in_environment = _environment_settings()
     in_file = _file_settings()
     file = user_file()
     labels = {
         **{name: f"{name} in {file}" for name in in_file},
         **{name: f"{PREFIX}{name.upper()}" for name in in_environment},
-        **{name: f"--{name.replace('_', '-')}" for name in given},
+        **{name: f"--{name.replace('_', '-')}" for name in in_options},
     }
-    from_file = in_file.keys() - in_environment.keys() - given.keys()
-    settings = Settings(
-        **{
-            name: _converted(name, value, labels[name], file.parent if name in from_file else Path())
-            for name, value in {**in_file, **in_environment, **given}.items()
-        }
-    )
+    from_file = in_file.keys() - in_environment.keys() - in_options.keys()
+    values = {}
+    for name, value in (in_file | in_environment | in_options).items():
+        directory = file.parent if name in from_file else Path()
+        values[name] = _converted(name, value, labels[name], directory)
+    settings = Settings(**values)
     if settings.host not in LOOPBACK | ALL_ADDRESSES and not settings.token:
         raise SettingsError(
             f"on {settings.host} alone, your own agents need a token too; use the host 0.0.0.0, or set {PREFIX}TOKEN"
@@ -302,38 +301,40 @@ def sources() -> dict[str, str]:
     """Return the source of each setting when no option is given: `env`, `config.toml` or `default`."""
     in_file = _file_settings()
     in_environment = _environment_settings()
-    return {
-        name: ENVIRONMENT if name in in_environment else FILE if name in in_file else DEFAULT
-        for name in FIELDS
-        if name not in INTERNAL_NAMES
-    }
+
+    def find_source(name: str) -> str:
+        if name in in_environment:
+            return ENVIRONMENT
+        return FILE if name in in_file else DEFAULT
+
+    return {name: find_source(name) for name in FIELDS if name not in INTERNAL_NAMES}
 
 
 def _environment_settings() -> dict[str, str]:
-    found = {name: value for name, value in os.environ.items() if name.upper().startswith(PREFIX)}
-    for name in found:
+    values = {name: value for name, value in os.environ.items() if name.upper().startswith(PREFIX)}
+    for name in values:
         if name != name.upper():
             raise SettingsError(f"{name} in the environment is not a setting; write it in capitals: {name.upper()}")
-    found = {name.removeprefix(PREFIX).lower(): value for name, value in found.items()}
-    _check_names(found.keys() - CLIENT_NAMES, "the environment", prefix=PREFIX)
-    if found.get("token", "").startswith(("cbm_", "cba_", "cbt_")):  # of a member or a task, for another server
-        del found["token"]
+    values = {name.removeprefix(PREFIX).lower(): value for name, value in values.items()}
+    _check_names(values.keys() - CLIENT_NAMES, "the environment", prefix=PREFIX)
+    if values.get("token", "").startswith(("cbm_", "cba_", "cbt_")):  # of a member or a task, for another server
+        del values["token"]
     # An empty variable is the same as an unset one.
-    return {name: value for name, value in found.items() if value and name not in CLIENT_NAMES}
+    return {name: value for name, value in values.items() if value and name not in CLIENT_NAMES}
 
 
 def _file_settings() -> dict[str, Any]:
     path = user_file()
     try:
-        found = tomli.loads(path.read_text(encoding="utf-8"))
+        values = tomli.loads(path.read_text(encoding="utf-8"))
     except (FileNotFoundError, NotADirectoryError):
         return {}
     except OSError as error:
         raise SettingsError(f"{path} cannot be read: {error.strerror}") from None
     except (tomli.TOMLDecodeError, UnicodeDecodeError) as error:
         raise SettingsError(f"{path} is not valid TOML: {error}") from None
-    _check_names(found, str(path))
-    return found
+    _check_names(values, str(path))
+    return values
 
 
 def _check_names(names: Iterable[str], where: str, prefix: str = "") -> None:
@@ -348,6 +349,7 @@ def _check_names(names: Iterable[str], where: str, prefix: str = "") -> None:
 
 
 def _converted(name: str, value: Any, label: str, directory: Path) -> Any:
+    """Validate a setting and convert it to its type. Errors name it as `label`; relative paths start at `directory`."""
     type_ = FIELDS[name].type
     try:
         if name == "timeouts":
@@ -362,7 +364,7 @@ def _converted(name: str, value: Any, label: str, directory: Path) -> Any:
         raise SettingsError(f"{label} cannot be {shown}; use {ACCEPTED.get(name) or _accepted(type_)}") from None
     if name == "app":
         apps = filter(None, map(str.strip, converted.split(",")))
-        return ",".join(str(_absolute(each, directory)) if is_path(each) else each for each in apps)
+        return ",".join(str(_absolute(app, directory)) if is_path(app) else app for app in apps)
     return converted
 
 
@@ -374,7 +376,7 @@ def _check_url(url: str) -> None:
 
 def read_networks(text: str) -> list[IPv4Network | IPv6Network]:
     """Return the networks in a comma-separated list, or raise ValueError."""
-    return [ip_network(each) for each in text.replace(",", " ").split()]
+    return [ip_network(network) for network in text.replace(",", " ").split()]
 
 
 def _absolute(path: Any, directory: Path) -> Path:
@@ -389,8 +391,12 @@ def is_path(app: str) -> bool:
 
 
 def _accepted(type_: Any) -> str:
+    """Describe the values that an annotated type accepts, for an error message."""
     bare_type, meta = get_args(type_)
     if meta.ge is not None:
         return f"a whole number from {meta.ge} to {meta.le}"
     choices = [choice for choice in get_args(bare_type) if isinstance(choice, str)]
-    return " or ".join(choices) or ACCEPTED_BY_TYPE[(get_args(bare_type) or (bare_type,))[0]]
+    if choices:
+        return " or ".join(choices)
+    union_members = get_args(bare_type)  # of `Path | None`, for example
+    return ACCEPTED_BY_TYPE[union_members[0] if union_members else bare_type]
