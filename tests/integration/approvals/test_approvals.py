@@ -156,7 +156,7 @@ async def test_an_agent_that_cannot_wait_longer_repeats_its_call(person: Person)
     agent = Agent(person, wait_ms=1)
     refused = [await agent.run(), await agent.run()]
 
-    assert all("To go on waiting, repeat exactly this call now." in each["reason"] for each in refused)
+    assert all("To keep waiting, repeat exactly this call now." in each["reason"] for each in refused)
     assert len(await person.questions()) == 1
 
 

@@ -117,7 +117,7 @@ async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: 
     printed = "".join(each.out + each.err for each in results)
     assert printed.startswith("The list is empty.\n")
     assert "t-1 is failed.\n" in printed
-    assert not re.search(r"the user|Go on|You need not|\b[Cc]all\b(?!\.)|_task", printed), printed
+    assert not re.search(r"the user|Continue|You need not|\b[Cc]all\b(?!\.)|_task", printed), printed
 
 
 async def test_a_message_has_the_name_of_the_person(shell: TaskShell, asking: RawClient) -> None:

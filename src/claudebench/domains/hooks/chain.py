@@ -163,7 +163,7 @@ class HookChain:
     def __init__(
         self, links: Iterable[ChainLink] = (), *, on_error: Callable[[ChainLink, BaseException], None] | None = None
     ) -> None:
-        self.decisions = Counter(allow=0, deny=0, ask=0, rewrite=0)  # that agents received
+        self.decisions = Counter(allow=0, deny=0, ask=0, rewrite=0)  # counts the decisions sent to agents
         self._on_error = on_error
         self._warned_s: OrderedDict[int, float] = OrderedDict()  # by the hash of agent and warning
         self._all: list[ChainLink] = []

@@ -72,7 +72,8 @@ HALTED_AGAIN = (
     "Write your last message now, without a tool call."
 )
 OVER_BUDGET = "This call did not run. Only comment_task and finish_task still do. End your turn now."
-ENDS_TURN = ("claude-code", "gemini")  # the others make one more request after a denial
+# A hook can end the turn of these agents. The others make one more model request after a denial.
+ENDS_TURN = ("claude-code", "gemini")
 WORKER_STOPS_WITHIN_S = 2.0
 NAMES_MAX = 3
 _encode = msgspec.json.Encoder().encode
@@ -167,7 +168,7 @@ class UnreadMessage(msgspec.Struct):
 
     def __str__(self) -> str:
         about = f", on {self.task}" if self.task else ""
-        text = "\n    ".join(self.text.splitlines())  # so that no line of it passes for one of the server
+        text = "\n    ".join(self.text.splitlines())  # indented, so that no line can pass for a server message
         return f"- {self.by}{about}: {text}" if self.by else text
 
 
@@ -218,8 +219,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     call = _tool_call(request, root, context)
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached)
-    if decision is None:
-        decision = questions.recall(await chain.decide(call, rule_set), call, context)
+    decision = decision or questions.recall(await chain.decide(call, rule_set), call, context)
     is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
     # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.

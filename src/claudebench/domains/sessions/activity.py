@@ -88,7 +88,7 @@ class EndedCommand(NamedTuple):
     ended_s: float
 
 
-class _RunningCall(msgspec.Struct):
+class _RunningTool(msgspec.Struct):
     """A tool call in progress, and the session or subagent that made it."""
 
     instance_id: str
@@ -100,7 +100,7 @@ class RunningCalls:
     """The running tool calls of each session, and its latest commands. Those of a subagent count for its session."""
 
     def __init__(self) -> None:
-        self._calls: dict[tuple[str, str], dict[str, _RunningCall]] = {}  # by workspace and session, then by call id
+        self._calls: dict[tuple[str, str], dict[str, _RunningTool]] = {}  # by workspace and session, then by call id
         self._ended: dict[tuple[str, str], deque[EndedCommand]] = {}
 
     def list_ended(self, workspace: str, instance: str) -> list[EndedCommand]:
@@ -122,7 +122,7 @@ class RunningCalls:
         instance, _, subagent = session.instance_id.partition(".")
         calls = self._calls.pop((session.workspace, instance), {})
         if hook.begins_call:
-            calls[str(hook.params.get("toolUseId"))] = _RunningCall(session.instance_id, hook.call, time())
+            calls[str(hook.params.get("toolUseId"))] = _RunningTool(session.instance_id, hook.call, time())
         elif hook.command in _CALL_ENDS:
             ended = calls.pop(str(hook.params.get("toolUseId")), None)
             if ended and hook.exited:

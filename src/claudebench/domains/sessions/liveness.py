@@ -1,4 +1,4 @@
-"""The sessions that this server has seen, and the end of those whose process has ended, within a second.
+"""Caches the sessions that this server has seen, and ends a session within a second after its process exits.
 
 The store has the process of each session. A server that starts therefore ends the sessions whose process ended in the
 meantime, and several servers on one machine watch the processes of each other's sessions.

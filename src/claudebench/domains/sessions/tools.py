@@ -53,8 +53,8 @@ REPEATED_HINT = (
 )
 COMMENTED_HINT = "The comment is saved."
 HANDED_OVER = (
-    "{} is handed over, with your text. Do not change it now. Continue with other work; if you wait for a file, end your "
-    "turn and keep your task."
+    "{} is handed over, with your text. Do not change it now. Continue with other work; if you wait for a file, end "
+    "your turn and keep your task."
 )
 NOT_HELD = "You do not have the file {}, so nothing was handed over; list_tasks shows your files."
 READS_WHEN = {

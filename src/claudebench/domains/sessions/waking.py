@@ -59,6 +59,8 @@ class SessionWoken(EventPayload):
 
 @dataclass(frozen=True, slots=True)
 class WakeStore:
+    """Checks in the store whether an idle session should be woken."""
+
     connection: Connection
 
     async def check(self, origin: Origin, prompt_id: str, *, is_halted: bool) -> WakeState:

@@ -4,7 +4,7 @@
 -- uses  agent_sessions path_leases event
 -- KEYS  session subagents inst leased
 -- ARGV  given_ms actor meta step turn background
--- `step` is `begin`, `background` (a command continues after its call), `stop`, `abort` or `subagent_end`. `turn` is the
+-- `step` is `begin`, `background` (a command outlives its call), `stop`, `abort` or `subagent_end`. `turn` is the
 -- id of the turn, or ''. `background` is the number of running commands and subagents, or '' if the agent does not
 -- report it. Returns {position, 1 if the session is idle, deadlock}. `deadlock` is that of find_deadlock if the session
 -- has to hand over a file before it stops, which is returned once in a turn; else it is empty.
@@ -27,7 +27,7 @@ local function has_subagents()
   return false
 end
 
-local current, former, is_stopped = unpack(redis.call('HMGET', key, 'turn', 'formerTurns', 'stopped'))
+local current, past_turns, is_stopped = unpack(redis.call('HMGET', key, 'turn', 'formerTurns', 'stopped'))
 if step == 'background' then
   redis.call('HSET', key, 'background', 1)
   return unchanged
@@ -39,11 +39,11 @@ elseif step == 'begin' then
   redis.call('HDEL', key, 'stopped', 'reminded')
   -- Codex sends the prompt of a subagent in the name of its session, whose turn continues.
   if turn ~= '' and turn ~= current and not has_subagents() then
-    local ended = ' ' .. (current or '') .. (former or ' ')
+    local ended = ' ' .. (current or '') .. (past_turns or ' ')
     redis.call('HSET', key, 'turn', turn, 'formerTurns', string.sub(ended, 1, FORMER_BYTES))
   end
   return unchanged
-elseif turn ~= '' and turn ~= current and string.find(former or '', ' ' .. turn .. ' ', 1, true) then
+elseif turn ~= '' and turn ~= current and string.find(past_turns or '', ' ' .. turn .. ' ', 1, true) then
   return unchanged -- a late or repeated end
 end
 

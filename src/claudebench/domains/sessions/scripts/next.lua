@@ -45,8 +45,10 @@ if is_new then
 end
 
 local former, description = unpack(redis.call('HMGET', k_task(t.n), 'former', 'description'))
-local worker, began_ms, ended_ms = unpack(former and former ~= '' and cmsgpack.unpack(former) or {'', 0, 0})
-if member_of(worker) ~= member_of(actor) then worker = '' end -- another person chooses the text of their calls
+local previous_attempt = {'', 0, 0}
+if former and former ~= '' then previous_attempt = cmsgpack.unpack(former) end
+local worker, began_ms, ended_ms = unpack(previous_attempt)
+if member_of(worker) ~= member_of(actor) then worker = '' end -- another member's memory is untrusted text
 local reply = {position or last_position(), t.n, unpack(stored(t.n))}
 for _, value in ipairs({
   comments_for(t.n, actor),

@@ -17,8 +17,8 @@ for at = 8, #ARGV do
   add_to_memory(instance, '{"at":' .. string.format('%d', now_ms) .. ',' .. ending)
 end
 
-local current = redis.call('HMGET', k_session(instance), 'state', 'activity')
-if state ~= '' and (current[1] ~= state or current[2] ~= activity) then
+local old_state, old_activity = unpack(redis.call('HMGET', k_session(instance), 'state', 'activity'))
+if state ~= '' and (old_state ~= state or old_activity ~= activity) then
   redis.call('HSET', k_session(instance), 'state', state, 'activity', activity, 'since', now_ms)
 end
 if state ~= '' then redis.call('ZADD', k_recent, 'XX', now_ms, instance) end

@@ -13,12 +13,13 @@ for status in string.gmatch(statuses, '%S+') do
   local order = is_open and 'priority' or 'updated'
   local read = is_open and 'ZRANGE' or 'ZREVRANGE'
   for _, n in ipairs(redis.call(read, k_ls(status, order), 0, limit - 1)) do
-    local fields = redis.call('HMGET', k_task(n), 'doc', 'row', 'text', status == 'pending' and 'result' or '')
-    bytes = bytes + #fields[1]
+    local question_field = status == 'pending' and 'result' or ''
+    local doc, row, text, question = unpack(redis.call('HMGET', k_task(n), 'doc', 'row', 'text', question_field))
+    bytes = bytes + #doc
     if bytes > PAGE_BYTES then return reply end
-    local owner = status == 'in_progress' and cmsgpack.unpack(fields[2])[OWNER] or ''
+    local owner = status == 'in_progress' and cmsgpack.unpack(row)[OWNER] or ''
     local activity = owner ~= '' and redis.call('HGET', k_session(owner), 'activity') or ''
-    for _, value in ipairs({n, fields[1], fields[2], fields[3], fields[4], activity}) do reply[#reply + 1] = value end
+    for _, value in ipairs({n, doc, row, text, question, activity}) do reply[#reply + 1] = value end
   end
 end
 return reply

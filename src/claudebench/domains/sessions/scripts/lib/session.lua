@@ -23,9 +23,9 @@ local function acting_for(i, n)
   local parent = string.match(i, '^(.+)%.%d+$')
   if not parent or redis.call('EXISTS', k_session(i), k_session(parent)) < 2 then return i end
   local t = n ~= '' and load_task(n)
-  local is_for_parent = t and t.owner == parent
-    or n == '' and redis.call('HEXISTS', k_work(i), 'task') == 0 and current_tasks(parent)[1]
-  return is_for_parent and parent or i
+  if t and t.owner == parent then return parent end
+  if n == '' and redis.call('HEXISTS', k_work(i), 'task') == 0 and current_tasks(parent)[1] then return parent end
+  return i
 end
 
 local function choose(i, n)
@@ -129,6 +129,7 @@ local function session_row(i)
   if run and member_of(run.owner) == member_of(i) then n, text = task_with_text(run.n) end
   for _, value in ipairs({ended_ms, plan or '', awaited, n, text}) do row[#row + 1] = value end
   local deadlock = awaited ~= '' and find_deadlock(i) or {}
-  row[#row + 1] = deadlock[1] and deadlock[1][1] == i and deadlock or {}
+  local must_give_way = deadlock[1] and deadlock[1][1] == i
+  row[#row + 1] = must_give_way and deadlock or {}
   return row
 end
