@@ -36,7 +36,7 @@ async def lose_writes(store: SentinelStore, histories: Histories) -> None:
     await store.cut_replication()
     await histories.change_new_keys()
     await store.restart(await store.kill_primary())
-    await store.mend_replication()
+    await store.restore_replication()
     await histories.progress()
 
 

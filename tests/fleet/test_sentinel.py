@@ -197,7 +197,7 @@ async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(tmp_path: Pa
         await eventually(lambda: started or len(recoveries) > 2)
         assert not started
 
-        await store.mend_replication()
+        await store.restore_replication()
         assert await eventually(lambda: started) == ["t-1"]
         running.cancel()
         await asyncio.wait([running])

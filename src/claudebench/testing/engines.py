@@ -106,7 +106,7 @@ class ReplicatedStore(_ProcessGroup):
         await node.command("ACL", "SETUSER", "replica", "off")
         await node.command("CLIENT", "KILL", "TYPE", "replica")
 
-    async def mend_replication(self) -> None:
+    async def restore_replication(self) -> None:
         """Let all replicas connect again."""
         for node in self._running:
             await node.command("ACL", "SETUSER", "replica", "on")
