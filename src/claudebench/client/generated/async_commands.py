@@ -50,7 +50,7 @@ class AsyncAgentCommands(AsyncCommandGroup):
         return await self._run("agent.halt", HaltResult, options, reason=reason, workspace=workspace)
 
     async def list_halts(self, **options: Unpack[CallOptions]) -> HaltList:
-        """List the halts of agents, that of all workspaces first."""
+        """List the halts in force. A halt of all workspaces comes first."""
         return await self._run("agent.list_halts", HaltList, options)
 
     async def resume(
@@ -78,7 +78,7 @@ class AsyncApprovalCommands(AsyncCommandGroup):
         scope: Literal["always", "once", "session"] | None = None, reason: str | None = None,
         **options: Unpack[CallOptions],
     ) -> AnsweredQuestion:
-        """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
+        """Allow or deny a tool call that waits for an approval. Only an operator answers for another user."""
         return await self._run(
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
@@ -88,13 +88,13 @@ class AsyncApprovalCommands(AsyncCommandGroup):
         return await self._run("approval.close", Answer, options, id=id, reason=reason)
 
     async def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
-        """List the tool calls that wait for the approval of a person, oldest first."""
+        """List the tool calls that wait for a user's approval, oldest first."""
         return await self._run("approval.list", QuestionList, options, allWorkspaces=all_workspaces)
 
     async def list_answered(
         self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions],
     ) -> AnsweredCallList:
-        """List the calls that a person allowed or denied in the last hour, at most 20 of a workspace, newest first."""
+        """List the calls that a user allowed or denied in the last hour, at most 20 of a workspace, newest first."""
         return await self._run("approval.list_answered", AnsweredCallList, options, allWorkspaces=all_workspaces)
 
     async def list_remembered(
@@ -108,7 +108,7 @@ class AsyncApprovalCommands(AsyncCommandGroup):
         rule_id: str | None = None, because: str | None = None, allow_also: str | None = None,
         **options: Unpack[CallOptions],
     ) -> Answer:
-        """Ask a person whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
+        """Ask a user whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
         return await self._run(
             "approval.request", Answer, options, tool=tool, params=params, reason=reason, cwd=cwd, agent=agent,
             ruleId=rule_id, because=because, allowAlso=allow_also,
@@ -172,15 +172,16 @@ class AsyncBudgetCommands(AsyncCommandGroup):
     async def check(
         self, *, task_id: str | None = None, tool: str | None = None, **options: Unpack[CallOptions],
     ) -> BudgetCheck:
-        """Return the budget that stops the agents of the caller. Usage that is unknown stops nothing."""
+        """Return the used-up budget that stops the caller's agents, or any new warnings. Unknown usage is not counted.
+        """
         return await self._run("budget.check", BudgetCheck, options, taskId=task_id, tool=tool)
 
     async def get(self, **options: Unpack[CallOptions]) -> BudgetList:
-        """Return the budgets for the agents of the caller, and how much of them is used."""
+        """Return the budgets for the caller's agents, and how much of each is used."""
         return await self._run("budget.get", BudgetList, options)
 
     async def raise_(self, id: str, **options: Unpack[CallOptions]) -> BudgetLimit:
-        """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
+        """Give a task, or today, its full budget again, counted from now. A task that was waiting for this resumes."""
         return await self._run("budget.raise", BudgetLimit, options, id=id)
 
     async def set(
@@ -375,7 +376,7 @@ class AsyncHookCommands(AsyncCommandGroup):
         session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
         agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> PermissionAnswer:
-        """Ask a person in the queue of all questions, while or before an agent asks its own user."""
+        """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
         return await self._run(
             "hook.permission_request", PermissionAnswer, options, tool=tool, params=params, waitMs=wait_ms,
             workerTask=worker_task, dialog=dialog, isHeadless=is_headless, sessionId=session_id,
@@ -445,7 +446,7 @@ class AsyncHookCommands(AsyncCommandGroup):
         self, *, session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
         agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> EndedSession:
-        """End a subagent and release its tasks. Its session goes on."""
+        """End a subagent and release its tasks. Its session continues."""
         return await self._run(
             "hook.subagent_end", EndedSession, options, sessionId=session_id, instanceId=instance_id, cwd=cwd,
             agent=agent, toolUseId=tool_use_id,
@@ -634,8 +635,7 @@ class AsyncMemberCommands(AsyncCommandGroup):
         return await self._run("member.remove", ChangedMember, options, name=name)
 
     async def rotate(self, name: str, **options: Unpack[CallOptions]) -> ChangedMember:
-        """Replace the token of a member. The former one, that of their agents, and their browser sessions stop working.
-        """
+        """Replace a member's token. Their old token, their agents' token and their browser sessions stop working."""
         return await self._run("member.rotate", ChangedMember, options, name=name)
 
 
@@ -674,7 +674,7 @@ class AsyncProblemCommands(AsyncCommandGroup):
     async def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
+        """List what a user decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
         return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
@@ -935,7 +935,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
         kind: Literal["budget", "no change", "question"] | None = None, **options: Unpack[CallOptions],
     ) -> Task:
-        """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+        """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return await self._run(
             "task.ask", Task, options, id=id, question=question, instanceId=instance_id, epoch=epoch, kind=kind,
         )
@@ -966,7 +966,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         self, id: str, text: str, *, instance_id: str | None = None, by: str | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskComment:
-        """Comment on a task; it keeps its newest 100."""
+        """Comment on a task. A task keeps its newest 100 comments."""
         return await self._run("task.comment", TaskComment, options, id=id, text=text, instanceId=instance_id, by=by)
 
     async def complete(
@@ -1093,7 +1093,8 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs a user's token, not an agent's.
+        """
         return await self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     async def split(
@@ -1104,7 +1105,7 @@ class AsyncTaskCommands(AsyncCommandGroup):
         return await self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     async def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
+        """Take a task from its holder. If a user does this, the holder cannot claim it again for 30 seconds."""
         return await self._run("task.unassign", Task, options, id=id, instanceId=instance_id)
 
     async def update(
@@ -1162,7 +1163,7 @@ class AsyncUndoCommands(AsyncCommandGroup):
     async def apply(
         self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
     ) -> UndoPlan:
-        """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+        """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
         return await self._run("undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only)
 
     async def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
@@ -1176,7 +1177,7 @@ class AsyncUndoCommands(AsyncCommandGroup):
     async def forget(
         self, path: str, *, save_again: bool | None = None, **options: Unpack[CallOptions],
     ) -> ForgottenFiles:
-        """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+        """Erase all saved versions of a file or directory, and stop saving it. Needs the operator token."""
         return await self._run("undo.forget", ForgottenFiles, options, path=path, saveAgain=save_again)
 
     async def list(
@@ -1218,7 +1219,7 @@ class AsyncUsageCommands(AsyncCommandGroup):
         limits: Sequence[ReportedLimit] | None = None, unknown: str | None = None, worker_task: str | None = None,
         **options: Unpack[CallOptions],
     ) -> UsageCounted:
-        """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
+        """Count the calling session's model requests, each only once. Requests older than 7 days are ignored."""
         return await self._run(
             "usage.report", UsageCounted, options, agent=agent, requests=requests, limits=limits, unknown=unknown,
             workerTask=worker_task,

@@ -50,7 +50,7 @@ class AgentCommands(CommandGroup):
         return self._run("agent.halt", HaltResult, options, reason=reason, workspace=workspace)
 
     def list_halts(self, **options: Unpack[CallOptions]) -> HaltList:
-        """List the halts of agents, that of all workspaces first."""
+        """List the halts in force. A halt of all workspaces comes first."""
         return self._run("agent.list_halts", HaltList, options)
 
     def resume(
@@ -78,7 +78,7 @@ class ApprovalCommands(CommandGroup):
         scope: Literal["always", "once", "session"] | None = None, reason: str | None = None,
         **options: Unpack[CallOptions],
     ) -> AnsweredQuestion:
-        """Allow or deny a tool call that waits for an approval. Only an operator answers for another person."""
+        """Allow or deny a tool call that waits for an approval. Only an operator answers for another user."""
         return self._run(
             "approval.answer", AnsweredQuestion, options, id=id, decision=decision, scope=scope, reason=reason,
         )
@@ -88,11 +88,11 @@ class ApprovalCommands(CommandGroup):
         return self._run("approval.close", Answer, options, id=id, reason=reason)
 
     def list(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> QuestionList:
-        """List the tool calls that wait for the approval of a person, oldest first."""
+        """List the tool calls that wait for a user's approval, oldest first."""
         return self._run("approval.list", QuestionList, options, allWorkspaces=all_workspaces)
 
     def list_answered(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> AnsweredCallList:
-        """List the calls that a person allowed or denied in the last hour, at most 20 of a workspace, newest first."""
+        """List the calls that a user allowed or denied in the last hour, at most 20 of a workspace, newest first."""
         return self._run("approval.list_answered", AnsweredCallList, options, allWorkspaces=all_workspaces)
 
     def list_remembered(self, *, all_workspaces: bool | None = None, **options: Unpack[CallOptions]) -> AnswerList:
@@ -104,7 +104,7 @@ class ApprovalCommands(CommandGroup):
         rule_id: str | None = None, because: str | None = None, allow_also: str | None = None,
         **options: Unpack[CallOptions],
     ) -> Answer:
-        """Ask a person whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
+        """Ask a user whether a tool call may run. The hooks of agents do this, and then call `approval.wait`."""
         return self._run(
             "approval.request", Answer, options, tool=tool, params=params, reason=reason, cwd=cwd, agent=agent,
             ruleId=rule_id, because=because, allowAlso=allow_also,
@@ -168,15 +168,16 @@ class BudgetCommands(CommandGroup):
     def check(
         self, *, task_id: str | None = None, tool: str | None = None, **options: Unpack[CallOptions],
     ) -> BudgetCheck:
-        """Return the budget that stops the agents of the caller. Usage that is unknown stops nothing."""
+        """Return the used-up budget that stops the caller's agents, or any new warnings. Unknown usage is not counted.
+        """
         return self._run("budget.check", BudgetCheck, options, taskId=task_id, tool=tool)
 
     def get(self, **options: Unpack[CallOptions]) -> BudgetList:
-        """Return the budgets for the agents of the caller, and how much of them is used."""
+        """Return the budgets for the caller's agents, and how much of each is used."""
         return self._run("budget.get", BudgetList, options)
 
     def raise_(self, id: str, **options: Unpack[CallOptions]) -> BudgetLimit:
-        """Let one task, or today, use its budget once more from now on. A task that waits for this goes on."""
+        """Give a task, or today, its full budget again, counted from now. A task that was waiting for this resumes."""
         return self._run("budget.raise", BudgetLimit, options, id=id)
 
     def set(self, *, task: str | None = None, day: str | None = None, **options: Unpack[CallOptions]) -> BudgetList:
@@ -365,7 +366,7 @@ class HookCommands(CommandGroup):
         session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
         agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> PermissionAnswer:
-        """Ask a person in the queue of all questions, while or before an agent asks its own user."""
+        """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
         return self._run(
             "hook.permission_request", PermissionAnswer, options, tool=tool, params=params, waitMs=wait_ms,
             workerTask=worker_task, dialog=dialog, isHeadless=is_headless, sessionId=session_id,
@@ -435,7 +436,7 @@ class HookCommands(CommandGroup):
         self, *, session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
         agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
     ) -> EndedSession:
-        """End a subagent and release its tasks. Its session goes on."""
+        """End a subagent and release its tasks. Its session continues."""
         return self._run(
             "hook.subagent_end", EndedSession, options, sessionId=session_id, instanceId=instance_id, cwd=cwd,
             agent=agent, toolUseId=tool_use_id,
@@ -620,8 +621,7 @@ class MemberCommands(CommandGroup):
         return self._run("member.remove", ChangedMember, options, name=name)
 
     def rotate(self, name: str, **options: Unpack[CallOptions]) -> ChangedMember:
-        """Replace the token of a member. The former one, that of their agents, and their browser sessions stop working.
-        """
+        """Replace a member's token. Their old token, their agents' token and their browser sessions stop working."""
         return self._run("member.rotate", ChangedMember, options, name=name)
 
 
@@ -658,7 +658,7 @@ class ProblemCommands(CommandGroup):
     def list(
         self, *, all_workspaces: bool | None = None, limit: int | None = None, **options: Unpack[CallOptions],
     ) -> Problems:
-        """List what a person decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
+        """List what a user decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
         return self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
@@ -913,7 +913,7 @@ class TaskCommands(CommandGroup):
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
         kind: Literal["budget", "no change", "question"] | None = None, **options: Unpack[CallOptions],
     ) -> Task:
-        """Release a task until a person answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+        """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return self._run(
             "task.ask", Task, options, id=id, question=question, instanceId=instance_id, epoch=epoch, kind=kind,
         )
@@ -944,7 +944,7 @@ class TaskCommands(CommandGroup):
         self, id: str, text: str, *, instance_id: str | None = None, by: str | None = None,
         **options: Unpack[CallOptions],
     ) -> TaskComment:
-        """Comment on a task; it keeps its newest 100."""
+        """Comment on a task. A task keeps its newest 100 comments."""
         return self._run("task.comment", TaskComment, options, id=id, text=text, instanceId=instance_id, by=by)
 
     def complete(
@@ -1067,7 +1067,8 @@ class TaskCommands(CommandGroup):
         )
 
     def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Reset a finished task to pending, and its attempts to 0. A dead letter needs the token of a person."""
+        """Reset a finished task to pending, and its attempts to 0. A dead letter needs a user's token, not an agent's.
+        """
         return self._run("task.retry", Task, options, id=id, epoch=epoch)
 
     def split(
@@ -1078,7 +1079,7 @@ class TaskCommands(CommandGroup):
         return self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
 
     def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
-        """Take a task from its holder. If a person does this, the holder cannot claim it again for 30 seconds."""
+        """Take a task from its holder. If a user does this, the holder cannot claim it again for 30 seconds."""
         return self._run("task.unassign", Task, options, id=id, instanceId=instance_id)
 
     def update(
@@ -1134,7 +1135,7 @@ class UndoCommands(CommandGroup):
     def apply(
         self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
     ) -> UndoPlan:
-        """Take back the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
+        """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
         return self._run("undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only)
 
     def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
@@ -1146,7 +1147,7 @@ class UndoCommands(CommandGroup):
         return self._run("undo.dismiss", EmitResult, options, call=call)
 
     def forget(self, path: str, *, save_again: bool | None = None, **options: Unpack[CallOptions]) -> ForgottenFiles:
-        """Erase all saved versions of a file or directory, and save it no more. Needs the operator token."""
+        """Erase all saved versions of a file or directory, and stop saving it. Needs the operator token."""
         return self._run("undo.forget", ForgottenFiles, options, path=path, saveAgain=save_again)
 
     def list(
@@ -1182,7 +1183,7 @@ class UsageCommands(CommandGroup):
         limits: Sequence[ReportedLimit] | None = None, unknown: str | None = None, worker_task: str | None = None,
         **options: Unpack[CallOptions],
     ) -> UsageCounted:
-        """Count requests of the calling session to its models, each one once. Those older than 7 days are ignored."""
+        """Count the calling session's model requests, each only once. Requests older than 7 days are ignored."""
         return self._run(
             "usage.report", UsageCounted, options, agent=agent, requests=requests, limits=limits, unknown=unknown,
             workerTask=worker_task,

@@ -64,7 +64,7 @@ class Answer(ApiType, kw_only=True):
     id: str
     state: str
     reason: str
-    """What the person wrote, or why the question was closed"""
+    """What the user wrote, or why the question was closed"""
     age_ms: int
     """How long an open question has waited"""
 
@@ -88,7 +88,7 @@ class AnswerList(ApiType, kw_only=True):
 
 
 class AnsweredCall(ApiType, kw_only=True):
-    """A call that a person allowed or denied `age_ms` ago.
+    """A call that a user allowed or denied `age_ms` ago.
 
     `remembered` is the id of an answer that covers further calls, as long as it is in force, else ''.
     """
@@ -182,7 +182,7 @@ class AuditRow(ApiType, kw_only=True):
     """An event in the audit. `detail` is its payload as JSON, shortened and with masked secrets.
 
     `id` is the position of the event, `key` the id of the key that signed the row, and `mac` the signature. `member`
-    and `machine` are those of the event. `address` is that of the client, unless it is the owner on this machine.
+    and `machine` come from the event. `address` is the client's address, unless it is the owner on this machine.
     """
 
     seq: int
@@ -263,7 +263,7 @@ class BudgetCheck(ApiType, kw_only=True):
 
 
 class BudgetLimit(ApiType, kw_only=True):
-    """`id` is `day`, `task` for each task, or one task. `member` is '' if the budget covers all agents."""
+    """A budget's limit. `id` is `day`, `task` (every task) or a task's id. `member` is '' if it covers all agents."""
 
     id: str
     limit: str
@@ -271,7 +271,7 @@ class BudgetLimit(ApiType, kw_only=True):
 
 
 class BudgetList(ApiType, kw_only=True):
-    """The budgets that cover the agents of the caller, and their use today and by the tasks of sessions."""
+    """The budgets that cover the caller's agents, and how much today and the sessions' tasks have used."""
 
     budgets: list[BudgetLimit]
     uses: list[BudgetUse]
@@ -291,9 +291,10 @@ class BudgetUse(ApiType, kw_only=True):
 
 
 class ChangedMember(ApiType, kw_only=True):
-    """`token` is shown only once, and is '' after a removal. `unconfirmed` are the servers that did not reply in time.
+    """A member after a change. `token` is shown only once, and is '' after a removal.
 
-    They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
+    `unconfirmed` lists the servers that did not reply in time. They are down or cannot reach the store. A server
+    applies the change as soon as it reaches the store.
     """
 
     member: MemberInfo
@@ -439,7 +440,10 @@ class ConsumerGroupDropResult(ApiType, kw_only=True):
 
 
 class ConsumerGroupLags(ApiType, kw_only=True):
-    """`log_end` is the position of the newest event, `trimmed` that of the last deleted one, or an empty string."""
+    """The lag of each consumer group.
+
+    `log_end` is the newest event's position. `trimmed` is the last deleted event's position, or an empty string.
+    """
 
     groups: list[GroupLag]
     log_end: str
@@ -447,7 +451,7 @@ class ConsumerGroupLags(ApiType, kw_only=True):
 
 
 class Covers(ApiType, kw_only=True):
-    """What an answer covers besides the call itself, if it applies to the session or always."""
+    """Descriptions of the later calls that an answer covers, for the scopes `session` and `always`."""
 
     session: str
     always: str
@@ -468,7 +472,7 @@ class DeadLetterResult(ApiType, kw_only=True):
 
 
 class DeadLetterView(ApiType, kw_only=True):
-    """An event that a consumer group failed to handle. `error` is that of the last attempt."""
+    """An event that a consumer group failed to handle. `error` is the last attempt's error."""
 
     group: str
     id: str
@@ -479,7 +483,7 @@ class DeadLetterView(ApiType, kw_only=True):
 
 
 class DeliveredMessage(ApiType, kw_only=True):
-    """`hint` states when the agent reads the message."""
+    """The confirmation of a sent message. `hint` states when the agent reads it."""
 
     hint: str
 
@@ -521,7 +525,7 @@ class Document(ApiType, kw_only=True):
 
 
 class EmitResult(ApiType, kw_only=True):
-    """`id` is the position of the event in the log."""
+    """The event that was appended. `id` is its position in the log."""
 
     id: str
 
@@ -572,7 +576,7 @@ class EventListResult(ApiType, kw_only=True):
 
 
 class EventReader(ApiType, kw_only=True):
-    """The SQL record, the audit, a consumer group, or another server. `name` is that of the group or the server."""
+    """A reader of the log: the SQL record, the audit, a consumer group, or another server."""
 
     kind: str
     name: str
@@ -595,7 +599,7 @@ class EventSearchResult(ApiType, kw_only=True):
 
 
 class EventWaitResult(ApiType, kw_only=True):
-    """`passed` is true if every reader has the event at `position`. `behind` are those that do not have it yet."""
+    """The result of a wait. `passed` is true if every reader has reached `position`; `behind` lists the others."""
 
     passed: bool
     position: str
@@ -653,7 +657,7 @@ class FleetMember(ApiType, kw_only=True):
 
 
 class FleetMetrics(ApiType, kw_only=True):
-    """`missing` are the servers that did not reply in time: dead, slow or cut off. Their measurements are left out."""
+    """The servers and the load of a fleet. `missing` servers did not reply in time, so they are not measured."""
 
     servers: list[MeasuredServer]
     missing: list[str]
@@ -691,7 +695,7 @@ class GossipView(ApiType, kw_only=True):
 
 
 class GroupLag(ApiType, kw_only=True):
-    """The lag of a consumer group: that of the partition that is furthest behind.
+    """A consumer group's lag, measured at the partition that is furthest behind.
 
     `behind` is a lower bound if `behind_exact` is false. `retrying` counts the dead letters that wait for another
     delivery, `dropped` those that were deleted because there were too many.
@@ -726,7 +730,7 @@ class HaltList(ApiType, kw_only=True):
 
 
 class HaltResult(ApiType, kw_only=True):
-    """The halts that apply now. `unconfirmed` are the servers that did not reply within two seconds.
+    """The halts in force after a change. `unconfirmed` lists the servers that did not reply within two seconds.
 
     They are dead or do not reach the store. A server applies the change as soon as it reaches the store.
     """
@@ -736,7 +740,9 @@ class HaltResult(ApiType, kw_only=True):
 
 
 class Health(ApiType, kw_only=True):
-    """`status` is `unhealthy` if the store does not answer, and `degraded` if any other service has a problem.
+    """The health of the server and its services.
+
+    `status` is `unhealthy` if the store does not answer, and `degraded` if any other service has a problem.
 
     `services` contains only the services that this server uses. `reasons` states, for each service with a problem, what
     is wrong, what still works and what to do. `paused` is the reason why webhooks, subscribers and schedules are
@@ -901,14 +907,14 @@ class LeaseList(ApiType, kw_only=True):
 
 
 class LimitPage(ApiType, kw_only=True):
-    """`enabled` is false if this server runs with `--limits off`, and so applies none of these limits."""
+    """The rate limits of commands. `enabled` is false if this server runs with `--limits off` and applies none."""
 
     enabled: bool
     commands: list[CommandLimits]
 
 
 class LimitRule(ApiType, kw_only=True):
-    """At most `rate` calls on average, and `burst` at once. `key` is `caller` if this applies to each caller."""
+    """A rate limit: `rate` calls on average, and `burst` at once. `key` is `caller` if it applies to each caller."""
 
     rate: str
     burst: int
@@ -974,7 +980,10 @@ class LossReview(ApiType, kw_only=True):
 
 
 class LostTask(ApiType, kw_only=True):
-    """`before` is its status before the loss. `now` is its status, `lost`, or the id of the task that replaces it."""
+    """A task affected by a loss.
+
+    `before` is its status before the loss. `now` is its current status, `lost`, or the id of its replacement.
+    """
 
     id: str
     text: str
@@ -1016,7 +1025,9 @@ class MemoryItem(ApiType, kw_only=True):
 
 
 class Metrics(ApiType, kw_only=True):
-    """`events_processed` counts all events ever written in the workspace; `memory_usage` is that of the server, in MB.
+    """The task counts of a workspace and the measurements of the server.
+
+    `events_processed` counts all events ever written in the workspace. `memory_usage` is the server's memory in MB.
 
     `average_latency` is the mean over all commands in milliseconds. `record_behind_ms` is the lag of the SQL record.
 
@@ -1072,7 +1083,7 @@ class OpenVote(ApiType, kw_only=True):
 
 
 class OwnIdentity(ApiType, kw_only=True):
-    """`member` is '' for the owner of the server. `workspaces` is empty for all."""
+    """The caller's identity. `member` is '' for the server's owner. `workspaces` is empty for all."""
 
     member: str
     role: str
@@ -1141,14 +1152,14 @@ class PatternShares(ApiType, kw_only=True):
 
 
 class PauseResult(ApiType, kw_only=True):
-    """`stopped` is false if deliveries that had already begun were still running after 15 seconds."""
+    """The result of a pause. `stopped` is false if deliveries were still running after 15 seconds."""
 
     paused: str
     stopped: bool
 
 
 class PermissionAnswer(ApiType, kw_only=True):
-    """The answer of a person to the question of an agent, or `none` if nobody has answered here."""
+    """The user's answer to the question of an agent, or `none` if nobody has answered here."""
 
     decision: str
     reason: str = ""
@@ -1310,7 +1321,7 @@ class RememberedAnswer(ApiType, kw_only=True):
 
 
 class ReportedLimit(ApiType, kw_only=True):
-    """The used share of a limit of a subscription, which lasts for `minutes`."""
+    """A subscription's usage limit: the length of its period in `minutes`, and the `percent` used."""
 
     minutes: int
     percent: float
@@ -1344,14 +1355,14 @@ class ReportedView(ApiType, kw_only=True):
 
 
 class ResolveGapsResult(ApiType, kw_only=True):
-    """`gaps` is the number of gaps that were marked as resolved."""
+    """A consumer group, and the number of its gaps that were marked as resolved."""
 
     group: str
     gaps: int
 
 
 class ResumeResult(ApiType, kw_only=True):
-    """`paused` is the reason of the pause, '' if there was none. The counts cover all workspaces.
+    """The deliveries that resume, in all workspaces. `paused` is the reason for the pause, '' if there was none.
 
     `waiting` is the number of events to deliver, counted for each webhook and subscriber; a lower bound unless
     `waiting_exact`.
@@ -1388,14 +1399,14 @@ class RunReport(ApiType, kw_only=True):
 
 
 class SavedCall(ApiType, kw_only=True):
-    """A call that has changed a checkout, and the numbers of its files."""
+    """A call that has changed a checkout, with the number of files that it created, changed and deleted."""
 
     id: str
     workspace: str
     instance_id: str
     """The agent; '' for an undo, and for changes outside of any call"""
     task: str
-    """Id of the task of the agent, or ''"""
+    """Id of the agent's task, or ''"""
     checkout: str
     summary: str
     """The command line, or the tool and its paths"""
@@ -1404,7 +1415,7 @@ class SavedCall(ApiType, kw_only=True):
     changed: int
     deleted: int
     undone: int
-    """How many of these files an undo has taken back"""
+    """How many of these files an undo has reverted"""
     paths: list[str]
     """The first 20 of these files, relative to the checkout"""
     history: str
@@ -1414,7 +1425,7 @@ class SavedCall(ApiType, kw_only=True):
 
 
 class SavedCalls(ApiType, kw_only=True):
-    """The newest call is the first."""
+    """A list of calls that have changed a checkout, newest first."""
 
     calls: list[SavedCall]
 
@@ -1442,7 +1453,7 @@ class Schedule(ApiType, kw_only=True):
     created_by: str | None = None
     """Id of the instance that created it"""
     member: str | None = None
-    """Whose it and its tasks are; absent for the owner"""
+    """The member who created it; absent for the owner"""
 
 
 class ScheduleDeleteResult(ApiType, kw_only=True):
@@ -1475,7 +1486,7 @@ class ScheduleDetails(ApiType, kw_only=True):
     created_by: str | None = None
     """Id of the instance that created it"""
     member: str | None = None
-    """Whose it and its tasks are; absent for the owner"""
+    """The member who created it; absent for the owner"""
     task: Any
     upcoming: list[str]
     history: list[ScheduleRun]
@@ -1708,7 +1719,7 @@ class SwitchSteps(ApiType, kw_only=True):
 
 
 class SwitchoverResult(ApiType, kw_only=True):
-    """`reason` explains why the switchover was rolled back."""
+    """The outcome of a switchover. If it was rolled back, `reason` explains why."""
 
     component: str
     from_: str
@@ -1811,7 +1822,7 @@ class TaskBacklog(ApiType, kw_only=True):
     """The unfinished work of a workspace. `waiting_ms` is the time since the oldest ready task became ready.
 
     `blocked` counts the tasks that wait for a failed or cancelled task; it considers the 200 newest of each. `asking`
-    counts the pending tasks that wait for the answer of a person.
+    counts the pending tasks that wait for a user's answer.
     """
 
     pending: int
@@ -1843,7 +1854,7 @@ class TaskClaimResult(ApiType, kw_only=True):
 
 
 class TaskComment(ApiType, kw_only=True):
-    """A comment of a person or of an agent session."""
+    """A comment by a user or an agent session."""
 
     text: str
     by: str
@@ -1901,7 +1912,7 @@ class TaskCreateRequest(ApiType, kw_only=True):
     timeout_ms: int | None = None
     """Time limit of an attempt, in milliseconds.
 
-    The worker ends the attempt; if it does not, the server takes the task back 10 seconds later. Both count as a failed
+    The worker ends the attempt; if it does not, the server releases the task 10 seconds later. Both count as a failed
     attempt
     """
 
@@ -1939,7 +1950,7 @@ class TaskHistory(ApiType, kw_only=True):
 
 
 class TaskOffer(ApiType, kw_only=True):
-    """Text that makes the agent go on, '' to let it stop."""
+    """Text that makes the agent continue, '' to let it stop."""
 
     offer: str
 
@@ -1988,7 +1999,7 @@ class TaskProgress(ApiType, kw_only=True):
 
 
 class TaskQuestion(ApiType, kw_only=True):
-    """What a task waits for a person to answer."""
+    """A question that a user must answer before the task continues."""
 
     text: str
     by: str
@@ -2153,9 +2164,9 @@ class UndoPlan(ApiType, kw_only=True):
     """The steps of an undo: at most 5,000, those that need attention first."""
 
     calls: list[str]
-    """The calls that it takes back, newest first"""
+    """The calls that it reverts, newest first"""
     agents: list[str]
-    """The agents whose changes it takes back or keeps in a merge"""
+    """The agents whose changes it reverts or keeps in a merge"""
     workspace: str
     checkout: str
     steps: list[UndoStep]
@@ -2168,11 +2179,11 @@ class UndoPlan(ApiType, kw_only=True):
 
 
 class UndoStatus(ApiType, kw_only=True):
-    """The state of the snapshots on the machine of the server. Each of `problems` also says what to do."""
+    """The state of the snapshots on the server's machine. Each entry of `problems` includes a remedy."""
 
     is_on: bool
     is_local: bool
-    """Whether the caller is the user of the server, on its machine"""
+    """Whether the caller is the server's user, on the server's machine"""
     folder: str
     bytes: int
     bytes_max: int
@@ -2181,9 +2192,9 @@ class UndoStatus(ApiType, kw_only=True):
 
 
 class UndoStep(ApiType, kw_only=True):
-    """What an undo does with a file, a directory (its path ends with `/`), or a reference of git.
+    """One step of an undo, for a file, a directory (its path ends with `/`) or a git reference.
 
-    `skip` leaves a file as it is, and `lost` is a file whose former content was not saved. `detail` has the reason.
+    `skip` leaves a file as it is, and `lost` means that its previous content was not saved. `detail` gives the reason.
     """
 
     action: str
@@ -2214,13 +2225,13 @@ class UnservedTasks(ApiType, kw_only=True):
 
 
 class UsageCounted(ApiType, kw_only=True):
-    """`counted` is the number of requests that were new or have grown."""
+    """The result of a usage report. `counted` is the number of requests that were new or had more tokens."""
 
     counted: int
 
 
 class UsageList(ApiType, kw_only=True):
-    """`rows` are sorted by their groups, and `total` is their sum. `today` is the local date of the server."""
+    """A usage table. `rows` are sorted by group, and `total` is their sum. `today` is the server's local date."""
 
     today: str
     total: UsageRow
@@ -2277,7 +2288,7 @@ class VoteList(ApiType, kw_only=True):
 
 
 class VoteResult(ApiType, kw_only=True):
-    """`voted` is false if the vote had ended before."""
+    """The state of a vote after a call to vote in it. `voted` is false if the vote had already ended."""
 
     state: str
     quorum_reached: bool
@@ -2290,9 +2301,10 @@ class VoteResult(ApiType, kw_only=True):
 
 
 class WakeState(ApiType, kw_only=True):
-    """`woken` with a `reason` for the model; `waiting` or `over` if a reason can or cannot come.
+    """The state of an idle session.
 
-    `unknown`: the turn is not the last one that has ended.
+    `woken`: it should continue, and `reason` is the text for its model. `waiting`: it may be woken later. `over`: it
+    waits for nothing. `unknown`: the turn is not the last one that has ended.
     """
 
     state: str
@@ -2389,7 +2401,7 @@ class WorkerPause(ApiType, kw_only=True):
 
 
 class WorkspaceLoss(ApiType, kw_only=True):
-    """The changes after the position `after` are lost, or may be. `problem` is why `tasks` could not be read."""
+    """The loss in one workspace: its changes after position `after`. `problem` is why `tasks` could not be read."""
 
     workspace: str
     certain: bool
