@@ -243,7 +243,7 @@ Delays in test expectations
 Wait conditions
 A Redis per test
 Explicit synchronisation points
-Coordination time-outs
+Coordination timeouts
 Documented consistency
 Metrics per pattern
 Distributed tracing
