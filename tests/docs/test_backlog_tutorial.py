@@ -28,7 +28,7 @@ SCRIPT = {
     "Delete ideas.txt": [["rm ideas.txt", "Deleted."]],
 }
 VARIES = re.compile(
-    r"(· )?[\d.]+ [kM]\+? tokens,? +(about|under) \$[\d.+]+|\b(claude|codex)\b(-\d+| (under )?\$[\d.+]+)?"
+    r"(· )?[\d.]+ [kM]\+? tokens,? +(about|under) \$[\d.+]+|(· )?\b(claude|codex)\b(-\d+| (under )?\$[\d.+]+)?"
     r"|c-\d+|\d+ (s|min)\b|server (started|running)"
 )
 
