@@ -76,6 +76,7 @@ def describe_interface() -> Interface:
     }
     for name in INTERNAL_NAMES:
         del interface["settings of the server"][name]
+    del interface["request Timeouts"]  # the type of an internal setting
     return interface
 
 
