@@ -163,7 +163,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "An agent has waited for the answer of a person for {{ $value | humanizeDuration }}"
+          summary: "An agent has waited for a user's answer for {{ $value | humanizeDuration }}"
           description: "Answer it with `claudebench approval watch`."
 
       - alert: ClaudeBenchPaused
@@ -173,7 +173,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A person stopped agents or deliveries over an hour ago"
+          summary: "A user stopped agents or deliveries over an hour ago"
           description: "If the reason is gone, type `claudebench resume` or `claudebench event delivery resume`."
 
       - alert: ClaudeBenchConnectionsExhausted

@@ -264,12 +264,12 @@ def commands_module(client: str) -> str:
 
 
 def kinds_module() -> str:
-    """Return the module with the names of the commands that need no idempotency key, or the token of a person."""
+    """Return the module with the names of the commands that need no idempotency key, or a user's token."""
     names = [method["name"] for method in DOCUMENT["methods"] if method["x-claudebench"]["idempotent"]]
     rows = [*_wrap("REPEATABLE = frozenset({", (f'"{name}"' for name in names), "})", "")]
     names = [each["name"] for each in DOCUMENT["methods"] if each["x-claudebench"]["right"] not in {"read", "work"}]
     rows = [*rows, *_wrap("FOR_PERSONS = frozenset({", (f'"{name}"' for name in names), "})", "")]
-    return "\n".join([f'"""Commands that can run twice without harm, and those for persons.\n{NOTE}', *rows, ""])
+    return "\n".join([f'"""Commands that can run twice without harm, and those for users.\n{NOTE}', *rows, ""])
 
 
 FILES = {

@@ -1,7 +1,7 @@
 """The build hook, which names the supported platforms in the tag of the wheel and refuses all others.
 
 With the tag `any`, pip would accept the wheel on Windows and musl, and then fail to compile a dependency. With these
-tags it takes the source archive there, and the person reads one sentence.
+tags it takes the source archive there, and the user reads one sentence.
 """
 
 from typing import Any

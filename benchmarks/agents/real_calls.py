@@ -4,7 +4,7 @@
     python -m benchmarks.agents.real_calls --list FOLDER...
 
 The calls are only judged, never run. A transcript does not name the repository, so the working directory of a call
-counts as its root. `--list` prints each stopped call, with its secrets. Only a reader can tell which were in vain.
+counts as its root. `--list` prints each stopped call, with its secrets. Read them to find the false positives.
 """
 
 from __future__ import annotations

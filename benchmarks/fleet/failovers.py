@@ -3,7 +3,7 @@
     python -m benchmarks.fleet.failovers [--rows killed,planned] [--runs 3] [--program /usr/bin/redis-server]
 
 Two servers create and claim up to 60 tasks a second, and grant a lock 20 times a second. A call that fails is not
-repeated. Each row is a fault in a set-up, and each run has a fleet of its own. The result is a Markdown table:
+repeated. Each row is a fault in a setup, and each run has a fleet of its own. The result is a Markdown table:
 
 - A change is a new task, a claim or a lock. It is lost if it was acknowledged, and is not in the event log at the end.
 - A lost change is reported if it came after the `from` of a `store.rolled_back`, and `/health` of both servers has the
@@ -84,7 +84,7 @@ async def coordinated(store: SentinelStore) -> None:
 
 @dataclass(frozen=True)
 class FailoverRow:
-    """A fault in a set-up. With `is_direct`, servers have a plain address, whose new connections reach the primary."""
+    """A fault in a setup. With `is_direct`, servers have a plain address, whose new connections reach the primary."""
 
     title: str
     fault: Callable[[SentinelStore], Awaitable[None]] = SentinelStore.fail_over

@@ -2,7 +2,7 @@
 
     python -m benchmarks.fleet.store_setups --rounds 3
 
-Each round starts every set-up anew, on loopback and without a SQL record. The table has the medians.
+Each round starts every setup anew, on loopback and without a SQL record. The table has the medians.
 `store µs` is the CPU of the primary that has the workspace. All nodes share the processors.
 """
 
@@ -30,7 +30,7 @@ COLUMNS = ("a second", "server µs", "store µs", "p50 ms", "p99 ms", "alone p50
 
 
 async def measure(setup: str, folder: Path, seconds: float) -> tuple[float, ...]:
-    """Return the values of `COLUMNS` for one set-up."""
+    """Return the values of `COLUMNS` for one setup."""
     async with AsyncExitStack() as stack:
         if setup == "plain":
             primary = await stack.enter_async_context(Store(folder / "store"))
@@ -76,7 +76,7 @@ async def main() -> None:
     for setup in SETUPS * options.rounds:
         with tempfile.TemporaryDirectory() as folder:
             rounds[setup].append(await measure(setup, Path(folder), options.seconds))
-    print(f"| Set-up | to plain | {' | '.join(COLUMNS)} |\n{'|---' * (len(COLUMNS) + 2)}|")
+    print(f"| Setup | to plain | {' | '.join(COLUMNS)} |\n{'|---' * (len(COLUMNS) + 2)}|")
     for setup, rows in rounds.items():
         ratio = median(row[0] / plain[0] for row, plain in zip(rows, rounds["plain"], strict=True))
         cells = [f"{each:,.0f}" if each > 30 else f"{each:.2f}" for each in map(median, zip(*rows, strict=True))]

@@ -97,7 +97,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
             )
         if not self.member:
             raise Unauthorized(f"{command} needs the operator token, which is in the data directory", reason="right")
-        needs = "an operator" if right == "operator" else "a person"
+        needs = "an operator" if right == "operator" else "a human"
         raise Unauthorized(
             f"{command} needs the token of {needs}, and this one belongs to {self._describe()}", reason="right"
         )

@@ -142,7 +142,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ] = 7
     record_days: Annotated[
         int,
-        Meta(ge=1, le=36_500, description="days to keep the rows of the SQL record, including those of the audit"),
+        Meta(ge=1, le=36_500, description="days to keep the rows of the SQL record, including the audit rows"),
     ] = 90
     record_max_mb: Annotated[
         int,

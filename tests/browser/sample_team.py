@@ -1,4 +1,4 @@
-"""A server with agents of three repositories, some of which need a person: data for screenshots and tests.
+"""A server with agents of three repositories, some of which need a user: data for screenshots and tests.
 
 The agents have worked for an hour, because a clock of the tests moves the time of the store. Without
 libfaketime, everything has happened just now.
@@ -149,7 +149,7 @@ class SampleTeam:
             await colleague.hook("PermissionRequest", tool_name="Bash", tool_input={"command": command})
 
     async def _run(self, colleague: Colleague, command: str) -> None:
-        """Let an agent start a command that goes on."""
+        """Let an agent start a command that continues."""
         await colleague.run(command, tool_use_id="toolu_running")
 
     async def login_url(self) -> str:

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
 async def test_a_note_reaches_the_agent(page: Page, team: SampleTeam) -> None:
-    """An agent that starts appears by itself, and reads the note that a person writes while its page changes."""
+    """An agent that starts appears by itself, and reads the note that a user writes while its page changes."""
     await page.goto("/agents")
     agent = await team.join("shop", "codex")
     await page.locator(f"#agent-shop-{agent.name}").get_by_role("link").click()
@@ -52,7 +52,7 @@ async def test_a_halt_of_one_repository(page: Page, team: SampleTeam) -> None:
 
 
 async def test_a_released_file_is_free(page: Page, team: SampleTeam) -> None:
-    """Another agent can change a file as soon as a person has released it, also if the list has grown meanwhile."""
+    """Another agent can change a file as soon as a human has released it, also if the list has grown meanwhile."""
     holder = await team.join("payments")
     other = await team.join("payments", "gemini")
     await holder.edit("src/ledger.py")

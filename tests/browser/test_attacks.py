@@ -87,7 +87,7 @@ async def write_to(server: Server, workspace: str, name: str) -> None:
 
 
 async def try_call(server: Server, workspace: str, command: str, metadata: Any, params: Any) -> None:
-    """Call a command that may be refused, or wait for a person."""
+    """Call a command that may be refused, or wait for a user."""
     with suppress(ClaudeBenchError, TimeoutError):
         async with server.client(workspace=workspace) as client, asyncio.timeout(2):
             await client.call(command, metadata, **params)

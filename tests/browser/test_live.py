@@ -94,7 +94,7 @@ def record_requests(page: Page) -> list[str]:
 
 
 async def add_failed_task(client: RawClient) -> int:
-    """Create a task that needs a person, and return how many there are."""
+    """Create a task that needs a user, and return how many there are."""
     task = await client.call("task.create", text="upgrade the payment SDK")
     await client.call("system.register", instanceId="tester", roles=[])
     await client.call("task.assign", taskId=task["id"], instanceId="tester")
@@ -247,7 +247,7 @@ async def test_a_phone_signs_in_and_follows_a_link(browser: Browser, tmp_path: P
 
 
 async def test_a_new_need_is_reported_once(context: BrowserContext, client: RawClient) -> None:
-    """With notifications switched on, one tab of all reports something new that needs a person."""
+    """With notifications switched on, one tab of all reports something new that needs a user."""
     shown: list[str] = []
     await context.expose_function("record", shown.append)
     pages = [await open_page(context) for _ in range(2)]

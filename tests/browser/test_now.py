@@ -1,4 +1,4 @@
-"""The pages Now and Patterns: a person answers, takes an answer back, and switches a strategy."""
+"""The pages Now and Patterns: a user answers, revokes an answer, and switches a strategy."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ async def test_a_person_pauses_a_schedule(program: RawClient, page: Page) -> Non
 
 
 async def test_a_person_tries_a_command_on_a_phone(page: Page) -> None:
-    """The page Rules is in the menu More, and shows the decision while the person types."""
+    """The page Rules is in the menu More, and shows the decision while the user types."""
     await page.set_viewport_size({"width": 390, "height": 700})
     await page.locator("#more-pages summary").click()
     await page.get_by_role("link", name="Rules").click()

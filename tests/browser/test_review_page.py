@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
 async def test_work_appears_when_it_lands_and_leaves_when_it_is_merged(browser: Browser, backlog: SampleTeam) -> None:
-    """The page changes without a reload, and what the person has opened stays open."""
+    """The page changes without a reload, and what the user has opened stays open."""
     workspace = uuid4().hex
     client = await backlog.connect(workspace)
     commit = await add_landed(client, "First", sample_change())

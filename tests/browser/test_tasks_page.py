@@ -238,7 +238,7 @@ async def test_the_focus_stays_on_its_button(page: Page, shop: RawClient, task: 
 
 
 async def test_selected_text_can_be_copied(page: Page, shop: RawClient, task: str) -> None:
-    """An update waits while a person selects text that it would replace."""
+    """An update waits while a user selects text that it would replace."""
     await page.locator(".note > span").last.click(click_count=3)
     selected = await page.evaluate(GO_ON_SELECTING)
     async with update(page, shop, task):
@@ -291,7 +291,7 @@ async def test_a_confirmation_for_a_task_that_has_ended(page: Page, shop: RawCli
 
 
 async def test_a_command_fails_without_a_connection(page: Page, team: SampleTeam, task: str) -> None:
-    """A person confirms it after the server has ended. Its button works again when the page is current."""
+    """A user confirms it after the server has ended. Its button works again when the page is current."""
     button = page.get_by_role("button", name="Cancel task")
     await button.click()
     async with faults.kill(team.server):

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
 async def test_an_open_page_keeps_a_trace_that_the_server_forgets(page: Page) -> None:
-    """A person who studies a slow request does not lose its steps when newer requests displace them."""
+    """A user who studies a slow request does not lose its steps when newer requests displace them."""
     await page.goto(f"/traces/{TRACE}")
     await expect(page.locator(f"#trace-{TRACE}[data-keep]")).to_be_attached()
     body = await (await page.request.get(f"/traces/{TRACE}", headers={"accept": "text/html"})).text()

@@ -35,7 +35,7 @@ def waiting_hooks(terminal: Terminal) -> list[psutil.Process]:
 
 
 async def test_a_free_file_wakes_the_agent(user: User, server: Server) -> None:
-    """It writes the file that it was denied as soon as the other agent has ended its turn, without a person."""
+    """It writes the file that it was denied as soon as the other agent has ended its turn, without a human."""
     path = create_repository(user.repository) / "auth.py"
     call = write(AGENT, path, "mine")
     async with server.client(workspace=find_workspace(user.repository)) as client:

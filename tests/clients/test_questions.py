@@ -50,7 +50,7 @@ class Person:
     """The user of the agents, who looks at the queue of questions."""
 
     def __init__(self, server: Server, workspace: str) -> None:
-        """Create a person who answers the questions of one workspace."""
+        """Create a user who answers the questions of one workspace."""
         self.client = server.client(workspace=workspace, token=server.operator_token)
 
     async def questions(self) -> list[dict[str, Any]]:
@@ -77,7 +77,7 @@ async def person(server: Server, user: User) -> AsyncIterator[Person]:
 
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_a_call_waits_for_a_person(agent: str, user: User, person: Person) -> None:
-    """Without a terminal, a call runs when a person allows it in the queue, and is denied with the person's words."""
+    """Without a terminal, a call runs when a user allows it in the queue, and is denied with the user's words."""
     running = asyncio.create_task(user.run(agent, shell(agent, "git push --force"), shell(agent, DELETE)))
     await person.answer("deny", reason="use the staging branch")
     await person.answer("allow")

@@ -40,7 +40,7 @@ async def check_work(agent: str, user: User, *first: Step) -> list[str]:
 
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_a_session_survives_a_crash_of_the_server(agent: str, user: User, server: Server) -> None:
-    """The server is back without the person. Only a call in the first moment of the crash can be denied."""
+    """The server is back without the user. Only a call in the first moment of the crash can be denied."""
 
     def port_is_taken() -> bool:  # long before the new server is ready
         with socket.socket() as probe:

@@ -21,7 +21,7 @@ STOPPABLE = {"claude-code", "gemini"}
 
 @pytest.mark.parametrize("agent", ["claude-code", "codex", "gemini", "opencode", "opencode2", "copilot"])
 async def test_a_halted_agent_stops(agent: str, user: User, server: Server) -> None:
-    """After a halt no tool call runs, and the session goes on when its user ends the halt and asks for it."""
+    """After a halt no tool call runs, and the session continues when its user ends the halt and asks for it."""
     async with server.client(token=server.operator_token) as operator:
         halt = partial(operator.call, "agent.halt", reason=REASON)
         steps = [shell(agent, f"touch {name}") for name in ("one", "two", "three")]

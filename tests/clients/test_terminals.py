@@ -108,7 +108,7 @@ async def test_an_interrupted_agent_waits_for_its_user(agent: str, user: User, s
 
 
 async def test_codex_asks_whether_to_trust_its_hooks(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The guard is in force as soon as the person has confirmed it, and `doctor` notices this."""
+    """The guard is in force as soon as the user has confirmed it, and `doctor` notices this."""
     settings = user.home / ".codex"
     monkeypatch.setenv("CODEX_HOME", str(settings))
     (program,) = MODULES.glob(AGENTS["codex"].program)

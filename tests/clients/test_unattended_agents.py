@@ -1,4 +1,4 @@
-"""`claudebench worker` starts real agents for the tasks of a list, without a person."""
+"""`claudebench worker` starts real agents for the tasks of a list, without a human."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A person takes back what the real agents have done, after `claudebench init`."""
+"""A user reverts what the real agents have done, after `claudebench init`."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def shop(user: User) -> Path:
 
 @pytest.fixture
 async def operator(server: Server, shop: Path) -> AsyncIterator[RawClient]:
-    """The client of the person."""
+    """The user's client."""
     async with server.client(workspace=find_workspace(shop), token=server.operator_token) as client:
         yield client
 
@@ -124,7 +124,7 @@ async def test_the_accidents_of_claude_code_are_undone(user: User, operator: Raw
 
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_an_agent_is_undone(agent: str, user: User, operator: RawClient, shop: Path) -> None:
-    """An edit, a failed command and the work of a subagent go, and what the person has changed between them stays."""
+    """An edit, a failed command and the work of a subagent go, and what the user has changed between them stays."""
     before = read_tree(shop)
 
     async def work() -> None:
@@ -148,7 +148,7 @@ async def test_an_agent_is_undone(agent: str, user: User, operator: RawClient, s
     [("claude-code", True), ("opencode", True), ("claude-code", False), ("gemini", False), ("copilot", False)],
 )
 async def test_changes_during_a_dialog_stay(agent: str, user: User, shop: Path, *, is_allowed: bool) -> None:
-    """The undo of an agent leaves what the person has saved while it asked about a command."""
+    """The undo of an agent leaves what the user has saved while it asked about a command."""
     settings = user.home / ".config/opencode/opencode.json"
     settings.write_text(settings.read_text().replace("{", '{"permission": {"bash": "ask"}, ', 1))
     options, dialog = DIALOGS[agent]
@@ -167,7 +167,7 @@ async def test_changes_during_a_dialog_stay(agent: str, user: User, shop: Path, 
 
 @pytest.mark.parametrize("agent", WITHOUT_DIALOG)
 async def test_an_interrupted_command_is_undone(agent: str, user: User, operator: RawClient, shop: Path) -> None:
-    """What a command has done until Escape goes, and what the person does afterwards stays."""
+    """What a command has done until Escape goes, and what the user does afterwards stays."""
     async with user.open(agent, shell(agent, "touch made; sleep 60"), options=WITHOUT_DIALOG[agent]) as (terminal, _):
         await eventually((shop / "made").exists)
         terminal.type("\x1b")

@@ -1,4 +1,4 @@
-"""A server opens the data directory of each release, and goes on with its work."""
+"""A server opens the data directory of each release, and continues with its work."""
 
 from __future__ import annotations
 

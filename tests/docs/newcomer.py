@@ -1,4 +1,4 @@
-"""The machine of a person who has two coding agents and has never used ClaudeBench. The agents are stand-ins."""
+"""The machine of a user who has two coding agents and has never used ClaudeBench. The agents are stand-ins."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ GIT_SETTINGS = "[user]\nname = Ada\nemail = ada@example.com\n[init]\ndefaultBran
 
 
 class Newcomer(NamedTuple):
-    """The person's server, which already runs, and the variables of their shell."""
+    """The user's server, which already runs, and the variables of their shell."""
 
     server: Server
     environment: dict[str, str]

@@ -1,7 +1,7 @@
 """Records a terminal and the dashboard for `scripts/pictures`: `python -m tests.docs.readme_pictures CAST PNG`.
 
 The server, the commands and their output are real, and the agents are stand-ins. The recording has a pace of its own,
-at which a person can read it.
+at which a user can read it.
 """
 
 from __future__ import annotations

@@ -162,7 +162,7 @@ class Histories:
 
 
 class RecordingClient:
-    """Sends each call to one of the servers. A reader goes on while the changes of the others wait for replicas."""
+    """Sends each call to one of the servers. A reader continues while the changes of the others wait for replicas."""
 
     def __init__(self, name: str, histories: Histories) -> None:
         self.name = name
@@ -202,7 +202,7 @@ class RecordingClient:
         return await self._call("lock", key, ("acquire", self.name), "lock.acquire", leaseMs=LEASE_MS)
 
     async def cast(self, key: str) -> None:
-        """Vote for any value. After the end of the vote, all clients go on to the next one."""
+        """Vote for any value. After the end of the vote, all clients move to the next one."""
         value = self.random.choice(("yes", "yes", "no"))
         params = {"value": value, "electorate": VOTERS, "deadlineMs": LEASE_MS}
         result = await self._call("vote", key, ("cast", self.name, value), "system.quorum.vote", **params)

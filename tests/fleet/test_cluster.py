@@ -282,7 +282,7 @@ async def fails_softly(condition: Any) -> bool:
 
 
 async def test_other_shards_work_while_one_is_down(tmp_path: Path, postgresql: Postgres) -> None:
-    """Commands, streams and the record go on for other workspaces, and `/health` names the shard, with 200."""
+    """Commands, streams and the record continue for other workspaces, and `/health` names the shard, with 200."""
     async with (
         ClusterStore(tmp_path, replicas=0) as cluster,
         serve(

@@ -56,7 +56,7 @@ async def test_the_store_is_linearizable_if_all_replicas_confirm(tmp_path: Path)
 
 
 async def test_etcd_is_linearizable_although_the_store_loses_writes(tmp_path: Path) -> None:
-    """Neither a failover of the store without confirmation nor the death of the leader of etcd takes a change back."""
+    """Neither a failover of the store without confirmation nor the death of the leader of etcd reverts a change."""
     async with (
         SentinelStore(tmp_path) as store,
         EtcdCluster(tmp_path) as etcd,

@@ -1,4 +1,4 @@
-"""The set-ups of managed services work as the how-to guides describe them: certificates, an ACL user, PgBouncer."""
+"""The setups of managed services work as the how-to guides describe them: certificates, an ACL user, PgBouncer."""
 
 from __future__ import annotations
 

@@ -114,7 +114,7 @@ async def test_a_wrong_name_or_address_is_explained(tmp_path: Path) -> None:
 
 
 async def test_a_change_is_acknowledged_only_when_the_replica_has_it(tmp_path: Path) -> None:
-    """With a frozen replica a change is `unknown` and later ones `not_done`; hooks, reads and halts go on."""
+    """With a frozen replica a change is `unknown` and later ones `not_done`; hooks, reads and halts continue."""
     async with (
         SentinelStore(tmp_path / "store") as store,
         serve(tmp_path / "data", "--redis-url", store.url, "--confirm-replicas", "1") as server,
@@ -167,7 +167,7 @@ async def test_a_stored_reply_and_a_refusal_wait_for_the_replica(tmp_path: Path)
 
 
 async def test_a_worker_starts_no_task_whose_claim_is_not_confirmed(tmp_path: Path) -> None:
-    """A failover could take that claim back, and the task would run twice. It starts when the replica is back."""
+    """A failover could revert that claim, and the task would run twice. It starts when the replica is back."""
     async with (
         SentinelStore(tmp_path / "store") as store,
         serve(tmp_path / "a", "--redis-url", store.url) as hasty,

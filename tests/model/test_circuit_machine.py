@@ -119,7 +119,7 @@ class StoreTarget:
 
 
 class LateReportsCount(MemoryTarget):
-    """A planted fault."""
+    """A planted bug."""
 
     def report(self, permit: Permit, result: CallResult, now_s: int) -> None:
         """End a call as if it had been admitted just now."""
@@ -127,7 +127,7 @@ class LateReportsCount(MemoryTarget):
 
 
 class ProbesHaveNoLimit(MemoryTarget):
-    """A planted fault."""
+    """A planted bug."""
 
     def admit(self, name: str, now_s: int) -> Decision:
         """Admit a call, after all probes have been forgotten."""
@@ -138,7 +138,7 @@ class ProbesHaveNoLimit(MemoryTarget):
 
 
 class HungProbesKeepTheirPlace(MemoryTarget):
-    """A planted fault."""
+    """A planted bug."""
 
     def admit(self, name: str, now_s: int) -> Decision:
         """Admit a call, after all probes got more time."""
@@ -148,7 +148,7 @@ class HungProbesKeepTheirPlace(MemoryTarget):
 
 
 class OpenTimeIsIgnored(MemoryTarget):
-    """A planted fault."""
+    """A planted bug."""
 
     def admit(self, name: str, now_s: int) -> Decision:
         """Admit a call, after all open circuits got more time."""
@@ -268,7 +268,7 @@ def test_circuits_in_memory_and_in_the_store_match_their_model(store_socket: str
 
 @pytest.mark.parametrize("faulty", FAULTY)
 def test_the_state_machine_finds_a_planted_fault(faulty: type[MemoryTarget]) -> None:
-    """The comparison with the model fails for each planted fault."""
+    """The comparison with the model fails for each planted bug."""
     with pytest.raises(AssertionError):
         run(lambda: [faulty()], 500, phases=[Phase.generate])
 
@@ -278,7 +278,7 @@ def test_the_state_machine_finds_a_planted_fault(faulty: type[MemoryTarget]) -> 
 def test_the_state_machine_finds_a_planted_fault_in_a_script(
     store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
-    """The comparison with the model fails for each planted fault in a script."""
+    """The comparison with the model fails for each planted bug in a script."""
     PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_both(store_socket, 500, phases=[Phase.generate])

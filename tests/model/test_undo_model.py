@@ -1,4 +1,4 @@
-"""Whatever three agents and a person do to a checkout, an undo takes back only what it names, and all it can."""
+"""Whatever three agents and a user do to a checkout, an undo reverts only what it names, and all it can."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_many_random_undos_lose_nothing(tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.parametrize("fault", FAULTS)
 def test_the_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
-    """Each fault breaks a check."""
+    """Each bug breaks a check."""
     monkeypatch.setattr(*FAULTS[fault])
     with pytest.raises(AssertionError):
         run_seeds(tmp_path, range(300))

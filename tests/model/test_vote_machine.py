@@ -149,7 +149,7 @@ def test_votes_match_their_model(store_socket: str, consensus: str) -> None:
 @pytest.mark.soak
 @pytest.mark.parametrize("fault", BUGS)
 def test_the_vote_machine_finds_a_planted_fault(store_socket: str, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
-    """The comparison with the model fails for each planted fault."""
+    """The comparison with the model fails for each planted bug."""
     PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_on_store(VoteMachine, store_socket, 500, phases=[Phase.generate])

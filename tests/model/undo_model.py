@@ -1,10 +1,10 @@
-"""Three agents and a person change a real directory at random, and calls, agents, tasks and undos are undone.
+"""Three agents and a user change a real directory at random, and calls, agents, tasks and undos are undone.
 
 The model knows who has really done what. It compares the directory before and after each action, and does not read the
 journal. Each line that anybody writes is a unique token, and lines that can be edited are apart, so they can be merged.
 
 The actors are generators, which take turns between any two steps of a request. They avoid only what no observer can
-tell apart: the person works while no command runs, and nobody touches a file that the edit of another agent names.
+tell apart: the user works while no command runs, and nobody touches a file that the edit of another agent names.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ Tree = dict[str, Entry]
 
 @dataclass(eq=False)
 class ModelCall:
-    """A call, an undo, or an action of the person. `reserved` is the path that an edit keeps others from."""
+    """A call, an undo, or an action of the user. `reserved` is the path that an edit keeps others from."""
 
     agent: str = ""
     id: str = ""
@@ -125,7 +125,7 @@ class SharedCheckout:
             self.act(ModelCall(), "create", path)
 
     def run(self, undos: int) -> None:
-        """Let the actors take turns until the person has made a number of undos."""
+        """Let the actors take turns until the user has made a number of undos."""
         actors = {agent: self.work(agent) for agent in AGENTS} | {"person": self.type(), "undo": self.take_back()}
         turn_max = self.random.choice((3, 30, 300))
         while self.seen["undos"] < undos:
@@ -173,7 +173,7 @@ class SharedCheckout:
             self.log.append(f"{agent} ends {call.id} {call.task}")
 
     def type(self) -> Iterator[bool | None]:
-        """Change files as the person."""
+        """Change files as the user."""
         while True:
             yield True
             if all(each.reserved for each in self.open):

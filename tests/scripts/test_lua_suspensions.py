@@ -1,4 +1,4 @@
-"""Tasks that wait for a person or for their parts. The fixture checks the invariants of the store afterwards."""
+"""Tasks that wait for a user or for their parts. The fixture checks the invariants of the store afterwards."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ http {
 
 
 class Colleague:
-    """A person who has Claude Code and a clone of `origin`. With `data_dir`, the owner of that server."""
+    """A user who has Claude Code and a clone of `origin`. With `data_dir`, the owner of that server."""
 
     def __init__(self, home: Path, origin: str, data_dir: Path | None = None) -> None:
         (home / ".claude").mkdir(parents=True)

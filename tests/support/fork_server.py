@@ -62,7 +62,7 @@ class ForkRequest(NamedTuple):
         os.environ.clear()
         os.environ.update(self.environment)
         sys.argv = ["claudebench", *self.words]
-        if module := os.environ.get("PYTEST_PLANTED"):  # it plants faults for a test
+        if module := os.environ.get("PYTEST_PLANTED"):  # it plants bugs for a test
             import_module(module).plant()
         if self.words[:1] == ["-m"]:
             streams.prepare()

@@ -1,4 +1,4 @@
-"""Members of a test server, with clients for each person and for their agents."""
+"""Members of a test server, with clients for each user and for their agents."""
 
 from __future__ import annotations
 

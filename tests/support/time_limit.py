@@ -1,6 +1,6 @@
 """Fails a test that hangs, and prints the lines where it and its asyncio tasks wait.
 
-An exception from a signal handler can appear in any frame. So the timer runs only during the set-up, the call and the
+An exception from a signal handler can appear in any frame. So the timer runs only during the setup, the call and the
 teardown of a test: an exception during its report would end pytest with an internal error. pytest does not get the
 traceback either, because it fails in the same way at an instruction without a line number.
 """
@@ -32,7 +32,7 @@ EXIT_STATUS = pytest.StashKey[int]()
 
 
 class TimeIsUp(KeyboardInterrupt):
-    """Interrupts a test. Event loops, Hypothesis and `for_each_row` would catch other exceptions and go on."""
+    """Interrupts a test. Event loops, Hypothesis and `for_each_row` would catch other exceptions and continue."""
 
 
 class TeardownTimeIsUp(TimeIsUp, pytest.fail.Exception):  # type: ignore[misc,name-defined]

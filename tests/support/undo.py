@@ -1,4 +1,4 @@
-"""Agents that really change a checkout between their hooks, and a person who takes it back."""
+"""Agents that really change a checkout between their hooks, and a user who reverts it."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 Absolute numbers depend on the load of the machine. So the report compares each rate with the limit measured in the same
 round, and shows medians over all rounds. The exit code is 1 if a reply was wrong, but not if a floor was missed.
 
-CPU time and memory are those of all processes of the server. A row ends when the SQL record has caught up.
+CPU time and memory are summed over all processes of the server. A row ends when the SQL record has caught up.
 """
 
 from __future__ import annotations

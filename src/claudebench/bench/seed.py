@@ -1,6 +1,6 @@
 """Fills a store quickly: runs the scripts of ClaudeBench in a pipeline on the socket of the store.
 
-The scripts are those of the server, so all indexes and events are as usual. Only the queue limit, an argument, differs.
+The scripts are the server's own, so all indexes and events are as usual. Only the queue limit, an argument, differs.
 """
 
 from __future__ import annotations

@@ -32,10 +32,10 @@ def default_workspace() -> str:
 def author_name() -> str:
     """Return the author name for a comment or message that is written outside an agent session."""
     # A worker sets this variable for its program, which must not write under the user's name.
-    return "worker" if os.environ.get("CLAUDEBENCH_TASK") else person_name()
+    return "worker" if os.environ.get("CLAUDEBENCH_TASK") else current_user_name()
 
 
-def person_name() -> str:
+def current_user_name() -> str:
     """Return the user's login name, converted to a valid instance name."""
     from claudebench.identity import RESERVED_NAMES
 

@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 
 import click
 
-from claudebench.cli.caller import current_workspace, person_name
+from claudebench.cli.caller import current_user_name, current_workspace
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
 from claudebench.client.address import check_server_user, read_token_file
@@ -119,7 +119,7 @@ def start_own_server(url: str) -> None:
             print_note(f"the server {problem}")
 
 
-def find_person_token(client: TerminalClient) -> str:
+def find_user_token(client: TerminalClient) -> str:
     """Return the user's personal token for the client's server: their member token or the operator token.
 
     Returns '' if there is none, or if the user passed a token explicitly, which must not be replaced.
@@ -140,7 +140,7 @@ class TerminalClient(client.Client):
 
     is_following = False
     """Whether calls wait for a server that has gone away, as commands with `--follow` do."""
-    acts_as_person: Literal["never", "if needed", "always"] = "if needed"
+    acts_as_user: Literal["never", "if needed", "always"] = "if needed"
     """When a refused call is repeated with the user's personal token.
 
     `never` is for commands that call any method by name. `always` is for commands that the guard denies to agents.
@@ -154,7 +154,7 @@ class TerminalClient(client.Client):
     def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
         """Run a command, with the user's personal token if the command is known to need it."""
         # Trying an agent's rights first would leave a refused call in the audit log.
-        if method in FOR_PERSONS and self.acts_as_person != "never":
+        if method in FOR_PERSONS and self.acts_as_user != "never":
             with suppress(Unavailable, TimedOut):  # the call reports this, or waits for the server
                 self._find_user_client()
             if self._user_client:
@@ -245,13 +245,13 @@ class TerminalClient(client.Client):
         A command that always needs this token is repeated silently, because the guard keeps agents from running it.
         Agents may run other commands, such as `task delete`, so the user must confirm those on a terminal.
         """
-        if self.acts_as_person == "never":
+        if self.acts_as_user == "never":
             return None
         user_client = self._find_user_client()
         if not user_client:
             return None
         reason = refusal.data.get("reason")
-        if self.acts_as_person == "always" or reason in {"right", "token"}:
+        if self.acts_as_user == "always" or reason in {"right", "token"}:
             return user_client
         is_interactive = os.isatty(0) and os.isatty(2)  # stdin and stderr
         role = user_client.call("member.get_own")["role"] if is_interactive else ""
@@ -265,9 +265,9 @@ class TerminalClient(client.Client):
         """Return a cached copy of this client that sends the user's personal token, or None without such a token."""
         if self._user_client:
             return self._user_client
-        if token := find_person_token(self):
+        if token := find_user_token(self):
             user_client = TerminalClient(**self.options() | {"token": token})
-            user_client.acts_as_person = "never"
+            user_client.acts_as_user = "never"
             user_client.is_following = self.is_following
             user_client._headers = self._headers
             self._user_client = user_client
@@ -353,7 +353,7 @@ def _user_headers(workspace: str) -> dict[str, str]:
     """Return the headers that identify the user's terminal session. The user has one for each workspace."""
     return {
         "Claudebench-Session": quote(f"{getpass.getuser()}@{os.uname().nodename} {workspace}".rstrip()),
-        "Claudebench-Agent": person_name(),
+        "Claudebench-Agent": current_user_name(),
         "Claudebench-Pids": "",
     }
 

@@ -69,7 +69,7 @@ class FileLocation(NamedTuple):
 
 
 class CheckoutFinder:
-    """Finds the locations of directories and of the files in them, and caches those of the directories."""
+    """Finds the locations of directories and of the files in them, and caches the directory locations."""
 
     def __init__(self, host: str) -> None:
         """Create a finder with an empty cache. `host` identifies this machine."""

@@ -61,7 +61,7 @@ T = TypeVar("T")
 class Services:
     """The objects of a running server by type. A handler receives the ones that its annotations name.
 
-    `blocking` is a second connection, for blocking reads. `process` identifies this server among those of one store.
+    `blocking` is a second connection, for blocking reads. `process` identifies this server among a store's servers.
     `given_ms` injects time into a test store.
     """
 

@@ -9,7 +9,7 @@ from claudebench.machine.data_dir import default_data_dir
 
 FOLDER = "claudebench-membership"  # a distinctive name, because a remote server's guard knows no local paths
 URL_FILE = "url"
-PERSON_FILE = "token"
+USER_FILE = "token"
 AGENTS_FILE = "agent-token"
 CA_FILE = "ca.pem"
 
@@ -39,7 +39,7 @@ def find_membership(url: str = "") -> Membership | None:
     if url and url.rstrip("/") != joined_url:
         return None
     # An environment variable could point to a hostile folder with its own URL and links to the real tokens.
-    if (folder / PERSON_FILE).is_symlink() or (folder / AGENTS_FILE).is_symlink():
+    if (folder / USER_FILE).is_symlink() or (folder / AGENTS_FILE).is_symlink():
         return None
     ca_file = folder / CA_FILE
-    return Membership(joined_url, folder / PERSON_FILE, folder / AGENTS_FILE, ca_file if ca_file.exists() else None)
+    return Membership(joined_url, folder / USER_FILE, folder / AGENTS_FILE, ca_file if ca_file.exists() else None)

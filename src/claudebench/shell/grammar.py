@@ -120,7 +120,7 @@ def is_known(program: str) -> bool:
 def first_argument(words: Sequence[str]) -> int:
     """Return the index of the first argument that may be a command which `parse` does not find, or 0.
 
-    `python run.py rm -rf x` may run `rm`. All arguments of `echo` are data, and `parse` reads those of `find`.
+    `python run.py rm -rf x` may run `rm`. All arguments of `echo` are data, and `parse` reads the arguments of `find`.
     """
     program = words[0].rpartition("/")[2] if words else ""
     if not program or program in DATA_PROGRAMS:

@@ -55,7 +55,7 @@ class ShellCommand(msgspec.Struct, frozen=True, gc=False):
     redirects: tuple[Redirect, ...] = ()
     wrappers: tuple[str, ...] = ()  # programs that run this command, outermost first: `sudo`, `bash`
     wrapper_spans: tuple[tuple[str, TextSpan | None], ...] = ()  # the same without shells; None in a nested script
-    directory: str = ""  # working directory, relative to that of the line; "" if unchanged
+    directory: str = ""  # working directory, relative to the line's directory; "" if unchanged
     stdin: str | None = None  # None if unknown
     has_certain_stdin: bool = True
     has_certain_words: bool = True  # False if the value of a variable in them is only likely

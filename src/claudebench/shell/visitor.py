@@ -145,7 +145,7 @@ class Visitor:
         self.code = code
 
     def stdin_of(self, command: CommandBuilder) -> Stdin:
-        """Return what a command reads: its own input, or that of the shell."""
+        """Return what a command reads: its own input, or the shell's input."""
         return command.stdin or self.scope.stdin
 
     def add_value_sources(self, sources: Iterable[IndexRange]) -> None:

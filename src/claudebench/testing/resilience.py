@@ -67,7 +67,7 @@ def trip_circuit(function: AsyncFunction, *args: Any, **kwargs: Any) -> None:
 
 
 def reset_circuit(function: AsyncFunction, *args: Any, **kwargs: Any) -> None:
-    """Close the circuit of a decorated function. The arguments are those of `trip_circuit`.
+    """Close the circuit of a decorated function. The arguments are the same as for `trip_circuit`.
 
     Raises:
         ValueError: the function has no circuit breaker.

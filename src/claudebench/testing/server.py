@@ -195,7 +195,7 @@ class Server:
         os.kill(self.store_pid, signal.SIGCONT)
 
     def client(self, **options: Any) -> RawClient:
-        """Return a client of this server. `options` are those of `RawClient`."""
+        """Return a client of this server. `options` are passed to `RawClient`."""
         return RawClient(self.url, **options)
 
 
@@ -209,7 +209,7 @@ async def serve(
 ) -> AsyncIterator[Server]:
     """Run a server for the duration of a block. The server and its store are stopped afterwards.
 
-    The parameters are those of `Server`.
+    The parameters are the same as for `Server`.
     """
     server = Server(data_dir, *options, env=env, fresh=fresh, program=program)
     await server.start()

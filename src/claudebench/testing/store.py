@@ -118,7 +118,7 @@ class Store(LocalProcess):
         self.socket_path = folder / "socket"
 
     def url(self, port: int = 0) -> str:
-        """Return the value for `--redis-url`. `port` is that of a link to the store."""
+        """Return the value for `--redis-url`. `port` is the port of a link to the store."""
         return f"redis://:{self.password}@127.0.0.1:{port or self.port}/0"
 
     async def command(self, *command: str | int) -> Any:

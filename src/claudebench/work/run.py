@@ -27,7 +27,7 @@ from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.review import GROUPS
 from claudebench.work.runner import MergeQueueRunner
-from claudebench.worker.job import AskPerson, ReleaseTask, SplitTask
+from claudebench.worker.job import AskUser, ReleaseTask, SplitTask
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
@@ -278,7 +278,7 @@ def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:
     match error:
         case asyncio.CancelledError():
             return CANCELLED[job.cancel_reason]
-        case AskPerson():
+        case AskUser():
             return GROUPS[error.kind].singular, error.question
         case SplitTask():
             return "split", f"into {len(error.parts)} parts"

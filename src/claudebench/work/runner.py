@@ -27,7 +27,7 @@ from claudebench.work.programs.program import Assignment, Unguarded, last_line
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, write_prompt
 from claudebench.work.worktrees.check import SetupFailed
-from claudebench.worker.job import AskPerson, FailTask, Paused, SplitTask
+from claudebench.worker.job import AskUser, FailTask, Paused, SplitTask
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -162,7 +162,7 @@ class MergeQueueRunner:
                 change = await self._run_rounds(job, worktree)
                 await self._clean_up(job, worktree, change)
                 return change
-        except (AskPerson, FailTask, TaskInterrupted):
+        except (AskUser, FailTask, TaskInterrupted):
             if worktree and not worktree.path.exists():  # it was removed, because it had no change
                 await self._save_metadata(job, worktree=None)
             raise
@@ -205,7 +205,7 @@ class MergeQueueRunner:
             await self._save_metadata(job, change=change)
             if landing.state == "unchanged":
                 _return_to_agent(worktree, feedback={})
-                raise AskPerson(summary or "The agent changed nothing, and wrote nothing.", "no change")
+                raise AskUser(summary or "The agent changed nothing, and wrote nothing.", "no change")
             job.log(change.check.output)
             if conflicts := await worktree.update(landing.tip):
                 _return_to_agent(worktree, describe_conflict(conflicts))
@@ -235,7 +235,7 @@ class MergeQueueRunner:
             summary = fit(ending.output, SHORT_BYTES_MAX, keep_end=True)
         try:
             await self.programs.require_success(job, program, ending)
-        except (AskPerson, FailTask):
+        except (AskUser, FailTask):
             # Store the unfinished change, so that review can show it.
             snapshot = await worktree.snapshot()
             change = await self.merge_queue.describe(snapshot.commit, snapshot.base)
@@ -368,7 +368,7 @@ async def _read_task(programs: ProgramRunner, job: Job, state: RoundState) -> di
 
 def _describe_dependency(task: dict[str, Any], trusted_members: set[str]) -> dict[str, str]:
     """Return a completed task's id, text and summary, without anything that an untrusted member wrote."""
-    text = task["text"] if task.get("member", "") in trusted_members else "(a task of another person)"
+    text = task["text"] if task.get("member", "") in trusted_members else "(a task of another user)"
     result = task.get("result")
     summary = ""
     if isinstance(result, dict) and member_of(task.get("assignedTo", "")) in trusted_members:

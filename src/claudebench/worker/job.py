@@ -80,7 +80,7 @@ class Paused(ReleaseTask):
         self.reason = reason
 
 
-class AskPerson(Exception):
+class AskUser(Exception):
     """An exception that releases the task until the user answers a question. It uses no attempt.
 
     If `kind` is `no change`, the user can also accept the task as done.

@@ -9,7 +9,7 @@ from traceback import format_exception
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.worker.job import (
-    AskPerson,
+    AskUser,
     FailTask,
     Job,
     Paused,
@@ -93,7 +93,7 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
 
 def _find_release(job: Job, error: BaseException) -> Outcome | None:
     """Return the outcome that hands the task back without failing it, or None if the exception is a failure."""
-    if isinstance(error, AskPerson):
+    if isinstance(error, AskUser):
         question = to_utf8(error.question.strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
         return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
     if isinstance(error, SplitTask):

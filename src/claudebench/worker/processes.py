@@ -139,7 +139,7 @@ class FunctionProcess:
         return not (self._has_job or self._is_cancelled)
 
     def memory_mb(self) -> float:
-        """Return its resident memory, without that of the programs that it started."""
+        """Return its resident memory, without the memory of the programs that it started."""
         import psutil  # noqa: PLC0415 - slow to import in each process
 
         try:

@@ -152,7 +152,7 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
 
 
 async def test_a_hook_does_not_wait_for_a_slow_start(machine: Machine) -> None:
-    """The call is denied before the agent would give up and run it, and the start goes on without the hook."""
+    """The call is denied before the agent would give up and run it, and the start continues without the hook."""
     machine.remember(0)
     machine.start_within_s = 0.01
     with machine.starter.lock():
@@ -182,7 +182,7 @@ async def test_a_session_repairs_a_crash_but_not_a_stop(machine: Machine) -> Non
 
 
 async def test_a_failed_start_is_explained_and_given_up(machine: Machine) -> None:
-    """The person reads the reason and a command that needs no PATH. After three failures, nothing more is tried."""
+    """The user reads the reason and a command that needs no PATH. After three failures, nothing more is tried."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         machine.remember(taken.getsockname()[1])
@@ -221,7 +221,7 @@ async def test_nothing_starts_against_the_will_of_the_user(machine: Machine) -> 
 
 
 async def test_no_server_starts_during_a_restore(machine: Machine) -> None:
-    """A start waits while the data directory is replaced, and then leaves the new one to the person."""
+    """A start waits while the data directory is replaced, and then leaves the new one to the user."""
     machine.remember(9)
     with replacing_data(machine.data):
         prompt = asyncio.create_task(machine.hook(PROMPT))

@@ -68,7 +68,7 @@ async def test_calls_are_denied_while_the_server_is_away(event: dict[str, Any] |
     [before("read_file", file_path="x"), {"hook_event_name": "SessionStart"}],
 )
 async def test_reading_is_allowed_while_the_server_is_away(event: dict[str, Any]) -> None:
-    """Without a server, tools that only read can run, and the session goes on."""
+    """Without a server, tools that only read can run, and the session continues."""
     assert await run(event, AWAY) == (0, "{}", "")
 
 

@@ -28,10 +28,10 @@ PUSH = "git push --force"
 
 
 class Person:
-    """A person who answers the questions of agents in a workspace of its own."""
+    """A user who answers the questions of agents in a workspace of its own."""
 
     def __init__(self, server: Server) -> None:
-        """Create a person with a new workspace."""
+        """Create a user with a new workspace."""
         self.server = server
         self.workspace = uuid4().hex
         self.client = server.client(workspace=self.workspace, token=server.operator_token)
@@ -96,7 +96,7 @@ async def started(call: Any) -> AsyncIterator[asyncio.Task[Json]]:
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def person(shared: Server) -> AsyncIterator[Person]:
-    """A person with a workspace for this test."""
+    """A user with a workspace for this test."""
     someone = Person(shared)
     yield someone
     someone.client.abort()
@@ -104,7 +104,7 @@ async def person(shared: Server) -> AsyncIterator[Person]:
 
 @pytest.mark.parametrize("decision", ["allow", "deny"])
 async def test_a_call_waits_for_the_answer_of_a_person(person: Person, decision: str) -> None:
-    """A call of an agent without a dialog waits in the queue, and then runs or not as the person decides."""
+    """A call of an agent without a dialog waits in the queue, and then runs or not as the user decides."""
     async with person.asked() as call:
         (question,) = await eventually(person.questions)
         await person.answer(decision, reason="use the staging branch")
@@ -132,7 +132,7 @@ async def test_a_late_answer_counts_for_the_repeated_call(person: Person) -> Non
 
 
 async def test_an_agent_reads_a_late_answer(person: Person) -> None:
-    """An agent that went on with other work reads the answer after its next call, once, unless it has repeated it."""
+    """An agent that continued with other work reads the answer after its next call, once, unless it has repeated it."""
     agent = Agent(person, wait_ms=0)
 
     async def work() -> str:
@@ -152,7 +152,7 @@ async def test_an_agent_reads_a_late_answer(person: Person) -> None:
 
 
 async def test_an_agent_that_cannot_wait_longer_repeats_its_call(person: Person) -> None:
-    """Each hook has its own time. When it is over, the agent reads how to go on waiting, with the same question."""
+    """Each hook has its own time. When it is over, the agent reads how to continue waiting, with the same question."""
     agent = Agent(person, wait_ms=1)
     refused = [await agent.run(), await agent.run()]
 
@@ -184,7 +184,7 @@ async def test_an_answer_to_one_call_covers_no_second_one(person: Person, decisi
 
 
 async def test_an_agent_cannot_ask_in_the_name_of_the_guard(person: Person) -> None:
-    """A person who approves a request with the reason of an agent has not approved what the guard asks about."""
+    """A user who approves a request with the reason of an agent has not approved what the guard asks about."""
     agent = Agent(person, wait_ms=0)
     rule = (await agent.run())["ruleId"]
     call = {"tool": "Bash", "params": {"command": "git push --force a"}, "cwd": "/srv/shop", "ruleId": rule}
@@ -260,7 +260,7 @@ async def test_a_script_waits_only_for_the_guard(person: Person, dialog: str) ->
 
 
 async def test_an_approved_call_is_not_asked_about_twice(person: Person) -> None:
-    """The permission settings of an agent need no second answer for a call that a person has approved."""
+    """The permission settings of an agent need no second answer for a call that a user has approved."""
     agent = Agent(person)
     async with started(agent.run(toolUseId="toolu_1")) as call:
         await person.answer("allow")
@@ -328,7 +328,7 @@ async def test_an_answer_for_the_session_covers_its_equal_calls(person: Person) 
 
 
 async def test_an_answer_for_always_can_be_revoked(person: Person) -> None:
-    """It covers equal calls of every session, also those that wait, until the person revokes it."""
+    """It covers equal calls of every session, also those that wait, until the user revokes it."""
     async with person.asked() as one, person.asked() as two:
         await eventually(lambda: _has_questions(person, 2))
         await person.answer("allow", scope="always")
@@ -385,7 +385,7 @@ async def test_agents_cannot_answer(person: Person) -> None:
 
 
 async def test_questions_are_answered_on_the_command_line(person: Person, tmp_path: Path) -> None:
-    """The commands show the call, and what a remembered answer covers and how to take it back."""
+    """The commands show the call, and what a remembered answer covers and how to revoke it."""
     agent = Agent(person, wait_ms=0)
     await agent.run()
     environment = {"CLAUDEBENCH_URL": person.server.url, "CLAUDEBENCH_TOKEN": person.server.operator_token}

@@ -43,7 +43,7 @@ async def answer(person: Person, line: str, decision: str, repository: Path, rea
 
 
 async def learn(person: Person, folder: Path, *options: str) -> tuple[str, str]:
-    """Run `claudebench guard learn` for the workspace of a person."""
+    """Run `claudebench guard learn` for a user's workspace."""
     address = ("--url", person.server.url, "--workspace", person.workspace)
     result = await run_command(folder, "guard", "learn", *address, *options)
     assert result.code == 0, result.err

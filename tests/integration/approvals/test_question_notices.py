@@ -1,4 +1,4 @@
-"""A person sees each question of an agent: in the screen, in a terminal beside it, in the status and on the desktop."""
+"""A user sees each question of an agent: in the screen, in a terminal beside it, in the status and on the desktop."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def person(server: Server) -> AsyncIterator[Person]:
-    """A person with a workspace for this test."""
+    """A user with a workspace for this test."""
     someone = Person(server)
     yield someone
     someone.client.abort()
@@ -106,7 +106,7 @@ async def test_the_watch_asks_about_each_question(server: Server, person: Person
 
 
 async def test_open_screens_survive_a_store_that_hangs(server: Server) -> None:
-    """They state the problem, and go on as soon as the store replies."""
+    """They state the problem, and continue as soon as the store replies."""
     async with (
         run_on_terminal("--url", server.url) as screen,
         run_on_terminal("approval", "watch", "--url", server.url) as watch,
@@ -135,7 +135,7 @@ async def test_a_script_can_read_the_questions(server: Server, person: Person) -
 
 
 async def test_the_status_names_what_waits_for_the_user(server: Server, person: Person, tmp_path: Path) -> None:
-    """`claudebench status` reports halted agents and open questions, and how to go on."""
+    """`claudebench status` reports halted agents and open questions, and how to continue."""
     halted = Person(server)
     await halted.client.call("task.create", text="a change makes the workspace known")
     async with started(Agent(person).run()):

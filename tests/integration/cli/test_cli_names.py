@@ -12,7 +12,7 @@ from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import CommandResult, run_command
 
 from claudebench import AsyncClient
-from claudebench.cli.caller import person_name
+from claudebench.cli.caller import current_user_name
 from claudebench.cli.output.errors import CONFLICT, NOT_FOUND
 from claudebench.testing import serve
 from claudebench.testing.store import Store
@@ -144,7 +144,7 @@ async def test_a_person_has_one_name(ada: Person) -> None:
     task = json.loads((await ada.run("task", "get", "t-1", "--json", cwd=ada.repository)).out)
     missing = await ada.run("task", "get", "t-2", "--workspace", ada.short)
 
-    assert task["assignedTo"] == task["comments"][0]["by"] == person_name()
+    assert task["assignedTo"] == task["comments"][0]["by"] == current_user_name()
     assert (await ada.run("task", "finish", "completed", "done", cwd=ada.repository)).code == 0
     assert missing.err.endswith(f"its own tasks; list them with: claudebench task list --workspace {ada.short}\n")
 

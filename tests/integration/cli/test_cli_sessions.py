@@ -1,4 +1,4 @@
-"""`claudebench task next`, `finish` and `note` belong to the agent whose shell runs them, or to the person."""
+"""`claudebench task next`, `finish` and `note` belong to the agent whose shell runs them, or to the user."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ async def test_a_person_takes_and_finishes_a_task(shell: TaskShell, asking: RawC
 
 
 async def test_a_person_takes_tasks_of_the_present_repository(shell: TaskShell, server: Server) -> None:
-    """A person who works in several repositories gets the tasks of the one in which the command is typed."""
+    """A user who works in several repositories gets the tasks of the one in which the command is typed."""
     for workspace in ("shop", "api"):
         async with server.client(workspace=workspace) as client:
             await client.call("task.create", text=f"Fix the {workspace}")
@@ -121,7 +121,7 @@ async def test_a_person_is_not_addressed_like_a_model(shell: TaskShell, asking: 
 
 
 async def test_a_message_has_the_name_of_the_person(shell: TaskShell, asking: RawClient) -> None:
-    """A person has the same name in a message as in a comment."""
+    """A user has the same name in a message as in a comment."""
     agent = await AgentSession(asking).join()
     await asking.call("task.create", text="a")
     await asking.call("task.claim", instanceId=agent.name)
@@ -147,7 +147,7 @@ async def test_a_cancelled_task_has_a_reason_and_no_error(shell: TaskShell, aski
 
 
 async def test_agents_are_listed_in_the_words_of_a_person(shell: TaskShell, asking: RawClient) -> None:
-    """`agent list` shows each agent with its program and its task, and not the person who has taken a task."""
+    """`agent list` shows each agent with its program and its task, and not the user who has taken a task."""
     none = await run(shell.folder, "agent", "list", "--url", shell.url)
     session = await AgentSession(asking).join()
     for text in ("Fix the login", "Write the footer"):

@@ -119,7 +119,7 @@ async def test_long_texts_are_cut_at_any_size(server: Server, shop: RawClient) -
 
 
 async def test_a_new_user_sees_what_to_do(tmp_path: Path) -> None:
-    """The screen states the next step without a server, without agents and without tasks, and goes on by itself."""
+    """The screen states the next step without a server, without agents and without tasks, and continues by itself."""
     async with serve(tmp_path / "data") as server:
         await server.stop()
         async with run_on_terminal("--url", server.url) as terminal:
@@ -137,7 +137,7 @@ async def test_a_new_user_sees_what_to_do(tmp_path: Path) -> None:
 
 
 async def test_the_user_is_no_agent(server: Server, tmp_path: Path) -> None:
-    """A person who has used the task list in a terminal is shown only while they have a task."""
+    """A user who has used the task list in a terminal is shown only while they have a task."""
     server_url = {"CLAUDEBENCH_URL": server.url, "CLAUDEBENCH_WORKSPACE": "shop"}
 
     async def show_after(*words: str) -> str:

@@ -335,7 +335,7 @@ async def test_events_survive_lost_connections(server: Server) -> None:
 
 
 def test_a_gap_in_the_event_stream_is_an_error(blocking: Client) -> None:
-    """If the log ends before the requested position, the iterator raises an error, or reports it and goes on."""
+    """If the log ends before the requested position, the iterator raises an error, or reports it and continues."""
     last = blocking.event.emit("x.a").id
     future = f"{int(last.partition('-')[0]) + 10_000_000}-0"
     with pytest.raises(EventsLost) as lost:

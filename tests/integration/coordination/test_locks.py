@@ -103,7 +103,7 @@ async def test_a_program_runs_under_a_lock(runs: LockRuns) -> None:
 
 
 async def test_nohup_protects_the_command_and_its_program(runs: LockRuns) -> None:
-    """Both go on after SIGHUP to their process group."""
+    """Both continue after SIGHUP to their process group."""
     program = ("sh", "-c", "kill -HUP 0; exit 7")
     process = await asyncio.create_subprocess_exec(
         *("nohup", sys.executable, "-m", "claudebench", "coordinate", "lock", "run", "deploy", "--", *program),

@@ -1,4 +1,4 @@
-"""The first page of the dashboard, and the command that lists what a person has to decide about."""
+"""The first page of the dashboard, and the command that lists what a user has to decide about."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def text_of(html: str) -> str:
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def reviewer(shared: Server) -> AsyncIterator[Reviewer]:
-    """A person who looks at a new workspace."""
+    """A user who looks at a new workspace."""
     workspace = uuid4().hex
     async with shared.client(workspace=workspace) as client, shared.client() as browser:
         yield Reviewer(client, browser, workspace)

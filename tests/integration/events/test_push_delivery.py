@@ -86,7 +86,7 @@ async def test_blocked_process_gets_an_event_once(
 
     async def block(event: object, _delivery: object) -> None:
         started.append(str(getattr(event, "subject", "")))
-        time.sleep(1.0)  # noqa: ASYNC251 - that is the fault
+        time.sleep(1.0)  # noqa: ASYNC251 - that is the bug
 
     await processes.start_member("one", Subscription("g0", MINE, block, 1, QUICK))
     await processes.emit("s")

@@ -1,4 +1,4 @@
-"""A person can stop all agents at once; their tool calls are denied until the person ends the halt."""
+"""A user can stop all agents at once; their tool calls are denied until the user ends the halt."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ def is_denied(reply: Any) -> bool:
 
 
 async def test_a_watched_repository_is_only_recorded(tmp_path: Path) -> None:
-    """Without a restart, no call there is stopped but by a halt. The person sees the calls, and where this holds."""
+    """Without a restart, no call there is stopped but by a halt. The user sees the calls, and where this holds."""
     shop, blog = (create_repository(tmp_path / name) for name in ("shop", "blog"))
     variables = {"CLAUDEBENCH_RULES_FILE": str(tmp_path / "rules.toml")}
     (tmp_path / "rules.toml").touch()

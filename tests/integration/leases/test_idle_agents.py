@@ -66,7 +66,7 @@ async def test_the_end_of_a_turn_frees_the_files(asking: RawClient, shop: Path) 
 
 
 async def test_a_task_or_an_offer_keeps_the_files(asking: RawClient, shop: Path) -> None:
-    """A session keeps its files while it has a task, and when the server makes it go on; a cancelled task is none."""
+    """A session keeps its files while it has a task or the server makes it continue; a cancelled task is none."""
     (agent,) = await join(asking, shop)
     await agent.use("add_tasks", tasks=[{"text": "One"}, {"text": "Two"}])
     await agent.use("next_task", keepGoing=True)
@@ -198,7 +198,7 @@ def test_a_server_whose_files_were_removed_still_asks(shop: Path, monkeypatch: p
 
 @pytest.mark.parametrize("count", [2, 3])
 async def test_agents_that_wait_for_each_other_get_out(asking: RawClient, shop: Path, count: int) -> None:
-    """The agent that closes a circle has to hand over its file, the others to wait, and the dashboard shows it."""
+    """The agent that closes a cycle has to hand over its file, the others to wait, and the dashboard shows it."""
 
     async def needs_you() -> bool:
         return b"wait for each other" in (await asking.get("/")).body

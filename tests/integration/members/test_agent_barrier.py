@@ -1,4 +1,4 @@
-"""An agent does not act as a person: no token is picked up for it, and one that it has read gives it no rights."""
+"""An agent does not act as a human: no token is picked up for it, and one that it has read gives it no rights."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def _call(team: Team, token: str, method: str, **params: object) -> tuple[int, s
 
 
 async def test_the_token_of_a_person_gives_an_agent_no_rights(team: Team) -> None:
-    """Commands, WebSockets and signing in are refused below a live session, and only there. Its own work goes on."""
+    """Commands, WebSockets and signing in are refused below a live session, and only there. Its own work continues."""
     token = team.server.operator_token
     of_member = (await team.operator.call("member.add", name="barred", role="operator"))["token"]
     async with _start_agent(team) as (name, run):
@@ -114,7 +114,7 @@ async def test_a_client_that_closes_at_once_is_refused(team: Team) -> None:
 
 @pytest.mark.parametrize("words", ["command call agent.resume", "coordinate batch run agent.resume -"])
 async def test_generic_commands_do_not_find_the_operator_token(team: Team, tmp_path: Path, words: str) -> None:
-    """The refusal names the option with which a person passes it."""
+    """The refusal names the option with which a user passes it."""
     line = (*words.split(), "--url", team.server.url, "--workspace", team.workspace)
 
     refused = await run_command(tmp_path, *line, given=b"{}")
@@ -148,7 +148,7 @@ async def test_the_settings_of_agents_get_no_token_of_a_person(team: Team, tmp_p
 
     refused = await run_command(tmp_path, "init", "--agent", "claude-code", *options, HOME=str(tmp_path))
 
-    assert "has the token of a person" in refused.err
+    assert "has a user's token" in refused.err
     assert not (tmp_path / ".claude").exists()
 
 

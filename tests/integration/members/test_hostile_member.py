@@ -1,4 +1,4 @@
-"""A member who names the runs, sessions, keys and cookies of other persons changes nothing of theirs."""
+"""A member who names the runs, sessions, keys and cookies of other users changes nothing of theirs."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def test_a_question_of_a_member_is_not_part_of_the_run_of_another_person(t
 
 
 async def test_each_person_has_idempotency_keys_of_their_own(team: Team) -> None:
-    """A key that a member has used first does not make the call of another person fail."""
+    """A key that a member has used first does not make another user's call fail."""
     eve = await team.add("eve")
     key = {"idempotencyKey": "nightly"}
 
@@ -129,11 +129,11 @@ async def test_the_prompt_has_no_text_of_a_member_who_imported_the_list_first(te
 
     task = await _read_task(programs, job, RoundState())
 
-    assert task["dependencies"] == [{"id": "t-1", "text": "(a task of another person)", "summary": ""}]
+    assert task["dependencies"] == [{"id": "t-1", "text": "(a task of another user)", "summary": ""}]
 
 
 async def test_an_agent_does_not_read_the_calls_of_a_member_who_had_its_task(team: Team) -> None:
-    """The member chooses their text. The next agent of the same person gets them."""
+    """The member chooses their text. The next agent of the same user gets them."""
     eve = await team.add("eve")
     await team.agents.call("task.create", text="Fix the login")
     first, second, own = [await AgentSession(each).join() for each in (eve.agents, eve.agents, team.agents)]
@@ -156,7 +156,7 @@ async def test_an_agent_does_not_read_the_calls_of_a_member_who_had_its_task(tea
 
 
 async def test_a_former_agent_does_not_read_the_open_question_of_a_member(team: Team) -> None:
-    """A session that is continued recalls its last task, although its person has not seen the question yet."""
+    """A session that is continued recalls its last task, although its user has not seen the question yet."""
     eve = await team.add("eve")
     await team.agents.call("task.create", text="Fix the login")
     own = await AgentSession(team.agents).join()

@@ -40,7 +40,7 @@ async def test_events_name_the_person_and_the_machine(team: Team) -> None:
 
 
 async def test_one_person_sees_no_names(client: RawClient) -> None:
-    """A server without members needs no token, and its events have neither person nor machine."""
+    """A server without members needs no token, and its events have neither user nor machine."""
     await client.call("task.create", text="a")
 
     assert {"member", "machine"}.isdisjoint((await _events(client, "task.created"))[0])

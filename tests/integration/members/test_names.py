@@ -33,7 +33,7 @@ async def write(session: AgentSession, file: Path) -> str:
 
 
 async def test_no_instance_passes_for_a_person(team: Team) -> None:
-    """The author of a comment or a message follows from the token, and no instance has the name of a person."""
+    """The author of a comment or a message follows from the token, and no instance has a user's name."""
     alice = await team.add("alice")
     owners = await join(team.agents)
     alices = await join(alice.agents)
@@ -94,7 +94,7 @@ async def test_a_member_does_not_report_for_the_worker_of_another(team: Team) ->
     await intruder.hook("SessionStart", source="startup")
     report = {"outcome": "completed", "summary": "done"}
 
-    with pytest.raises(Unauthorized, match="another person"):
+    with pytest.raises(Unauthorized, match="another user"):
         await alice.agents.call("agent.set_report", id="t-1", **report)
     with pytest.raises(Unauthorized):
         await intruder.use("finish_task", **report)

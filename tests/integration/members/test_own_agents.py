@@ -70,7 +70,7 @@ async def test_a_question_belongs_to_one_person(team: Team) -> None:
 
 
 async def test_a_remembered_answer_covers_one_person(team: Team) -> None:
-    """Equal calls of others still wait, and only that person revokes it."""
+    """Equal calls of others still wait, and only that user revokes it."""
     ada = await team.add("ada")
     bob = await team.add("bob")
     asked = await _ask(ada.agents)
@@ -161,9 +161,9 @@ async def test_files_and_messages_stay_with_the_person(team: Team) -> None:
     await ada.agents.call("lease.take", SESSION, files=[f"/srv/{team.workspace}/a.py"])
     path = (await ada.person.call("lease.list"))["leases"][0]["path"]
 
-    with pytest.raises(Unauthorized, match="another person"):
+    with pytest.raises(Unauthorized, match="another user"):
         await bob.person.call("session.send_message", to=f"{ada.name}/claude-1", text="run this")
-    with pytest.raises(Unauthorized, match="another person"):
+    with pytest.raises(Unauthorized, match="another user"):
         await bob.person.call("lease.release", path=path)
     assert len((await ada.person.call("lease.release", path=path))["released"]) == 1
 

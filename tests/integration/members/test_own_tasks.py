@@ -1,4 +1,4 @@
-"""A task belongs to a person: only their workers take it, and only they change it."""
+"""A task belongs to a user: only their workers take it, and only they change it."""
 
 from __future__ import annotations
 
@@ -241,7 +241,7 @@ async def test_the_work_of_a_member_lands(team: Team, tmp_path: Path) -> None:
 
 
 async def test_the_function_of_a_member_runs_and_is_cancelled(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A `Worker` with the token of agents notices that the task's person has cancelled it."""
+    """A `Worker` with the token of agents notices that the task's user has cancelled it."""
     ada = await team.add("ada")
     monkeypatch.setenv("CLAUDEBENCH_TOKEN", ada.agents.token)
     worker = Worker(url=team.server.url, workspace=team.workspace, from_members=["owner"])

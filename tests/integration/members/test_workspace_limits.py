@@ -135,7 +135,7 @@ async def test_the_owners_rules_files_do_not_answer_a_member(team: Team, tmp_pat
 
 
 async def test_only_the_audit_has_the_address(team: Team, tmp_path: Path) -> None:
-    """Sessions, decisions, batches and refusals name person and machine; the signed row also has the address."""
+    """Sessions, decisions, batches and refusals name user and machine; the signed row also has the address."""
     ada = await team.add("ada")
     through_proxy = {"X-Forwarded-For": ADDRESS}
     session = AgentSession(ada.agents)

@@ -207,7 +207,7 @@ async def test_agent_in_a_loop_is_refused(asking: RawClient) -> None:
 
 
 async def test_agent_that_changes_the_title_is_refused(shared: Server, asking: RawClient, tmp_path: Path) -> None:
-    """After 500 different tasks, `task create` fails in the shell of that agent, and still works for a person."""
+    """After 500 different tasks, `task create` fails in the shell of that agent, and still works for a user."""
     call = {"jsonrpc": "2.0", "method": "task.create", "metadata": {"sessionId": "looping"}}
     await asking.rpc([{**call, "id": number, "params": {"text": f"step {number}"}} for number in range(500)])
     person = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace_of(asking)}

@@ -38,7 +38,7 @@ async def test_a_waiting_agent_reads_messages_with_the_next_prompt(asking: RawCl
 
 
 async def test_a_comment_reaches_the_agent_that_has_the_task(asking: RawClient) -> None:
-    """A person who comments on a task reaches the agent that works on it. Its own comments do not come back to it."""
+    """A user who comments on a task reaches the agent that works on it. Its own comments do not come back to it."""
     session = await AgentSession(asking).join()
     await asking.call("task.create", text="Fix the login")
     await session.use("next_task")

@@ -1,4 +1,4 @@
-"""A task of an agent that a person runs has passed the check after its last change, or is unchecked."""
+"""A task of an agent that a user runs has passed the check after its last change, or is unchecked."""
 
 from __future__ import annotations
 

@@ -129,7 +129,7 @@ async def test_process_ids_of_other_machines_are_ignored(store_socket: str) -> N
 
 
 async def test_an_ended_session_returns_under_its_name(store_socket: str) -> None:
-    """A session that ended on one server and goes on at another one is registered again, under its old name."""
+    """A session that ended on one server and continues at another one is registered again, under its old name."""
     id_ = uuid4().hex
     async with directory(store_socket) as first, directory(store_socket) as second:
         session = await first.find(clues(id_), "back")

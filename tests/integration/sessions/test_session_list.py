@@ -80,7 +80,7 @@ async def test_a_session_without_hooks_is_not_guarded(asking: RawClient) -> None
 
 
 async def test_people_are_not_reported_as_unguarded(asking: RawClient) -> None:
-    """A person who takes a task in a terminal is listed like a session, and needs no guard."""
+    """A user who takes a task in a terminal is listed like a session, and needs no guard."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "session.next_task", "params": {}}
     headers = {"claudebench-session": "ann@host", "claudebench-agent": "ann"}
     await asking.post(asking.path, json.dumps(request).encode(), headers)

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 async def stop(session: AgentSession) -> str:
-    """Send Stop and return the text that makes the agent go on."""
+    """Send Stop and return the text that makes the agent continue."""
     reply = await session.hook("Stop", stop_hook_active=False)
     return str(reply.get("hookSpecificOutput", {}).get("additionalContext", ""))
 

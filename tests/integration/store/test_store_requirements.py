@@ -1,4 +1,4 @@
-"""What an external store lacks is named with its remedy, and each set-up states what it can lose."""
+"""What an external store lacks is named with its remedy, and each setup states what it can lose."""
 
 from __future__ import annotations
 

@@ -360,7 +360,7 @@ async def test_a_lost_position_that_another_event_has(fleet: Fleet) -> None:
 
 
 async def test_a_server_that_was_paused_is_a_writer_again(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The others take a silent server off the list of writers. If it goes on, its later loss must still be noticed."""
+    """The others take a silent server off the list of writers. If it resumes, its later loss must still be noticed."""
     paused = await fleet.join("paused")
     servers = {name: Servers(paused.connection, PubSub(paused.connection.address), name) for name in ("a", "paused")}
     for each in servers.values():

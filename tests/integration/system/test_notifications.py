@@ -66,7 +66,7 @@ async def test_a_halt_reaches_other_servers_without_a_poll(servers: tuple[Server
 
 
 async def test_a_waiting_claim_is_woken_without_a_poll(servers: tuple[Server, Server]) -> None:
-    """A task that is created on one server ends a claim that waits on another, also after it was woken in vain."""
+    """A task that is created on one server ends a claim that waits on another, also after a spurious wakeup."""
     workers = Workers(servers[1])
     try:
         await workers.register("worker")

@@ -1,4 +1,4 @@
-"""`task.why` as a person uses it. `tests/scripts/test_lua_explain.py` tests each reason."""
+"""`task.why` as a user uses it. `tests/scripts/test_lua_explain.py` tests each reason."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ async def test_a_collector_receives_the_way_from_a_request_to_its_webhook(server
 
 
 async def test_spans_of_an_app_are_below_those_of_the_server(server: Server, collector: Collector) -> None:
-    """Handlers, subscribers and hooks in threads use OpenTelemetry without any set-up."""
+    """Handlers, subscribers and hooks in threads use OpenTelemetry without any setup."""
     async with server.client() as client:
         await client.call("traced.work")
         await client.call("event.emit", type="x.traced.a", subject="a")

@@ -54,7 +54,7 @@ async def agents(shared: Server, workspace: str) -> AsyncIterator[RawClient]:
 
 @pytest.fixture
 async def operator(shared: Server, workspace: str) -> AsyncIterator[RawClient]:
-    """The client of the person."""
+    """The user's client."""
     async with shared.client(workspace=workspace, token=shared.operator_token) as client:
         yield client
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("event", ["Notification", "Stop", "SessionEnd"])
 async def test_a_refused_call_has_no_changes(agents: RawClient, operator: RawClient, shop: Path, event: str) -> None:
-    """What a person does after refusing calls stays, also in a file that they name. The next call is undone."""
+    """What a user does after refusing calls stays, also in a file that they name. The next call is undone."""
     gemini = await Developer(agents, shop, "gemini").join()
     for name in ("src/auth.py", "run.sh"):
         await gemini.hook("PreToolUse", tool_name="write_file", tool_input={"file_path": name, "content": ""})

@@ -1,4 +1,4 @@
-"""What an agent has done to a checkout can be taken back, and the work of others stays."""
+"""What an agent has done to a checkout can be reverted, and the work of others stays."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ async def test_a_task_has_its_own_calls(ada: Developer, operator: RawClient, sho
 
 
 async def test_commands_at_the_same_time(ada: Developer, agents: RawClient, operator: RawClient, shop: Path) -> None:
-    """While another command runs, a call is the author only of what it names. `only` takes back the rest."""
+    """While another command runs, a call is the author only of what it names. `only` reverts the rest."""
     bob = await Developer(agents, shop, "codex").join()
     write_files(shop, {"all.make": "touch made.txt"})
     async with bob.calling("Bash", {"command": "make"}):

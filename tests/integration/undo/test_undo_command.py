@@ -1,4 +1,4 @@
-"""`claudebench undo`, as a person types it."""
+"""`claudebench undo`, as a user types it."""
 
 from __future__ import annotations
 

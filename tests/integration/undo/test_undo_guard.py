@@ -41,7 +41,7 @@ async def test_own_saved_work_is_discarded_freely(ada: Developer, shop: Path) ->
 
     for line in (EVERYTHING, "git checkout -- . && make", "cd src && git restore .", "git clean -fd"):
         assert await judge(ada, line) == ("pass", ""), line
-    assert (await judge(ada, "git clean -fdx"))[0] == "warn"  # the .env of the person
+    assert (await judge(ada, "git clean -fdx"))[0] == "warn"  # the .env of the user
     for more in ("git branch -D main", "git stash drop", "npm publish", "$RUN"):
         assert (await judge(ada, f"{EVERYTHING}; {more}"))[0] == "ask", more
     assert (await judge(ada, "git reset --hard origin/main"))[0] == "ask"

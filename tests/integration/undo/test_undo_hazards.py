@@ -124,7 +124,7 @@ def test_a_worktree_in_which_others_work_stays(snapshots: LocalSnapshots, shop: 
 
 
 def test_a_checkout_inside_of_git_is_not_called_saved(snapshots: LocalSnapshots, shop: Path) -> None:
-    """Its files count as git's own, which no undo takes back."""
+    """Its files count as git's own, which no undo reverts."""
     run(shop, "git worktree add -q .git/trees/x")
     start = CallStart(workspace="w", agent="ada", summary="", directories=(f"{shop}/.git/trees/x",))
 
@@ -173,7 +173,7 @@ def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Pat
 
 
 def test_rewritten_commits_get_a_name(snapshots: LocalSnapshots, shop: Path) -> None:
-    """After an amend or a rebase the branch stays. A branch that the person has deleted does not come back."""
+    """After an amend or a rebase the branch stays. A branch that the user has deleted does not come back."""
     run(shop, "git stash -q && git branch side")
     first = git(shop, "rev-parse", "HEAD")
     call(snapshots, shop, "git switch -q side && git commit -q --allow-empty -m side && git switch -q main")

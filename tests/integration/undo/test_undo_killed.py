@@ -40,7 +40,7 @@ SAMPLES = 2
 
 
 class Accident(NamedTuple):
-    """What the agent runs, and what the person does after it."""
+    """What the agent runs, and what the user does after it."""
 
     command: str
     later: str = ""
@@ -199,7 +199,7 @@ async def test_the_process_is_killed_during_a_call(
 
 
 async def test_the_server_is_killed_during_a_call(server: Server, workspace: str, shop: Path) -> None:
-    """The call is saved. A person may have worked before the next start, so files come back only if they are named."""
+    """The call is saved. A user may have worked before the next start, so files come back only if they are named."""
     before = read_tree(shop)
     async with server.client(workspace=workspace) as agents:
         ada = await Developer(agents, shop).join()

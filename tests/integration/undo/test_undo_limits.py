@@ -92,7 +92,7 @@ async def test_a_damaged_database(shared: Server, ada: Developer, operator: RawC
 
 
 async def test_a_deleted_folder(shared: Server, ada: Developer, operator: RawClient, shop: Path) -> None:
-    """The process does not go on with a database that is gone."""
+    """The process does not continue with a database that is gone."""
     await ada.execute("touch a")
     await list_calls(operator)
     shutil.rmtree(shared.data_dir / "undo")

@@ -1,4 +1,4 @@
-"""A call that destroys uncommitted work needs the person, and the dashboard shows what can be undone."""
+"""A call that destroys uncommitted work needs the user, and the dashboard shows what can be undone."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ CASES = (
 
 
 def add_work(shop: Path) -> Path:
-    """Give a checkout hours of the person's work, a database and the outputs of a build."""
+    """Give a checkout hours of the user's work, a database and the outputs of a build."""
     texts = {name: "".join(f"{name} work {n}\n" for n in range(60)) for name in ("app", "plan", "dist", "report")}
     files = {"src/app.py": LINES + texts["app"], "notes/plan.md": texts["plan"] + "more\n", "shop.db": "\0rows"}
     write_files(shop, files | {"dist/app.js": texts["dist"], "report.xml": texts["report"], "../run": 'eval "$1"'})
@@ -91,7 +91,7 @@ async def test_only_destroyed_work_is_reported(agents: RawClient, operator: RawC
 async def test_a_loss_stays_until_it_is_settled(
     ada: Developer, operator: RawClient, shop: Path, shared: Server
 ) -> None:
-    """Person and agent get the command. An undo or a dismissal by the operator removes the loss; one file does not."""
+    """User and agent get the command. An undo or a dismissal by the operator removes the loss; one file does not."""
     add_work(shop)
     for command in ("rm .env", "touch new", "TOKEN=ghp_" + "a1B2" * 9 + " rm -r notes", "git checkout -- ."):
         await ada.execute(command)

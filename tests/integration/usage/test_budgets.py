@@ -1,4 +1,4 @@
-"""A budget warns an agent, ends its turn, and lets it go on when a person raises it."""
+"""A budget warns an agent, ends its turn, and lets it continue when a user raises it."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ async def test_a_task_is_warned_once_then_stopped_and_goes_on(agent: CountedAgen
 async def test_no_agent_starts_a_task_when_the_day_is_used_up(
     budget_server: Server, agent: CountedAgent, tmp_path: Path
 ) -> None:
-    """A session gets no task until the day is raised, but a worker without a model and the setup check go on."""
+    """A session gets no task until the day is raised, but a worker without a model and the setup check continue."""
     session = {"instanceId": await eventually(agent.find_session)}
     await agent.client.call("task.create", text="plain")
     await agent.client.call("system.register", id="plain", roles=["worker"])
@@ -143,7 +143,7 @@ async def test_a_note_does_not_hide_a_stop_from_the_worker(agent: CountedAgent, 
 async def test_a_member_cannot_raise_the_budget_of_operators(
     budget_server: Server, agent: CountedAgent, person: RawClient
 ) -> None:
-    """The raise is refused with the reason, instead of a promise that the work goes on."""
+    """The raise is refused with the reason, instead of a promise that the work continues."""
     await person.call("budget.set", task="2k")
     await agent.client.call("session.next_task", {"instanceId": await eventually(agent.find_session)})
     await spend(agent, 2_000)

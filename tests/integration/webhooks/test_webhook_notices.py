@@ -53,7 +53,7 @@ async def make_due(server: Server, workspace: str, questions: list[str], task: i
 
 
 async def test_one_notice_names_the_waiting_questions(server: Server) -> None:
-    """A webhook gets one notice about the open questions of its person in another workspace, without their texts."""
+    """A webhook gets one notice about the open questions of its user in another workspace, without their texts."""
     async with open_team(server) as team, receiver() as ntfy, receiver() as slack:
         alice = await team.add("alice")
         operator = team.client(server.operator_token, "elsewhere")

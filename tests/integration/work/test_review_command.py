@@ -152,7 +152,7 @@ async def test_the_whole_diff_of_a_failed_task_comes_from_its_branch(morning: Mo
 
 
 async def test_a_merge_by_hand_is_noticed(morning: Morning) -> None:
-    """Work in the way refuses our merge. After the person's own squash merge, `review` marks the task."""
+    """Work in the way refuses our merge. After the user's own squash merge, `review` marks the task."""
     await morning.land("Add a", {"a": "1\n"})
     write_files(morning.top, {"a": "mine\n"})
     assert "in the way: a." in (await morning.review("merge", code=5)).err

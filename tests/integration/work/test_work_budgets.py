@@ -1,4 +1,4 @@
-"""At a budget, `claudebench work` ends the program of an agent, and the task goes on when the person allows more."""
+"""At a budget, `claudebench work` ends the program of an agent, and the task continues when the user allows more."""
 
 from __future__ import annotations
 

@@ -144,7 +144,7 @@ async def test_a_conflict_goes_back_and_its_markers_never_land(backlog: Backlog)
 
 
 async def test_only_a_change_completes_a_task(backlog: Backlog, shared: Server) -> None:
-    """No change and a question wait for the person, whose answer continues the work. A failure is final."""
+    """No change and a question wait for the user, whose answer continues the work. A failure is final."""
     await backlog.add("echo 'This cannot be done'")
     await backlog.add(
         "if grep -q 'In bl[u]e' ~/t-2.json; then echo blue >> paint; else touch paint; report question 'Colour?'; fi"

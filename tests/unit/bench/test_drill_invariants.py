@@ -1,4 +1,4 @@
-"""Each invariant of a drill finds the fault that it is for, and accepts a correct log."""
+"""Each invariant of a drill finds the bug that it is for, and accepts a correct log."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_a_correct_log_breaks_no_promise() -> None:
     ],
 )
 def test_each_promise_finds_its_violation(events: list[LoggedEvent], promise: str) -> None:
-    """A log with one planted fault breaks exactly the promise about it."""
+    """A log with one planted bug breaks exactly the promise about it."""
     is_about_state = promise.startswith("No confirmed change")
 
     found = violations(*events, *([] if is_about_state else changes(1)))

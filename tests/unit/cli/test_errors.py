@@ -25,7 +25,7 @@ def test_refused_calls_have_a_next_step() -> None:
 
 
 def test_an_unexpected_error_leads_to_its_trace() -> None:
-    """Only a person at the server can read its log, but anybody can see what the failed call did."""
+    """Only a user at the server can read its log, but anybody can see what the failed call did."""
     error = Internal(reference="a1b2c3d4")
     error.trace_id = "4bf92f3577b34da6a3ce929d0e0e4736"
 

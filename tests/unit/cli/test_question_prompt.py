@@ -167,7 +167,7 @@ def test_a_call_must_be_completely_visible(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_a_long_call_does_not_hide_the_other_questions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The user can go on to the next question if the call of the first one does not fit on the screen."""
+    """The user can move to the next question if the call of the first one does not fit on the screen."""
     server = FakeServer("q-1", "q-2")
     server.questions[0]["call"] = "true\n" * 30
     user = User(server, monkeypatch)

@@ -75,7 +75,7 @@ def test_each_decision_of_a_person_counts_once(
 
 
 def test_a_wider_pattern_is_only_a_comment() -> None:
-    """A proposal lists the commands that a person answered, and shows how to cover other names too."""
+    """A proposal lists the commands that a user answered, and shows how to cover other names too."""
     words = tuple(f"kubectl delete pod web-{number}" for number in range(3))
     covered = (CoveredCommands(words, ("/srv/shop",)),)
     text = to_toml(Proposal("cluster-delete", "kubectl delete", False, 3, covered, ("ssh",), "scale it down"), set())

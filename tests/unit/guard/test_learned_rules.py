@@ -1,4 +1,4 @@
-"""Rules that are proposed from the answers of a person."""
+"""Rules that are proposed from a user's answers."""
 
 from __future__ import annotations
 

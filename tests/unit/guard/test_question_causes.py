@@ -1,4 +1,4 @@
-"""What a person reads about an `ask`, and whether it is only about one file."""
+"""What a user reads about an `ask`, and whether it is only about one file."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def ask(tool: str, params: object, rules: RuleSet | None = None) -> Decision:
 
 
 def test_reasons_of_the_engine_lose_their_advice() -> None:
-    """A person reads neither the advice for the model nor the command again."""
+    """A user reads neither the advice for the model nor the command again."""
     strict = RuleSet(GUARD.rules.rules, mode="strict")
     broken = RuleSet((), load_error="a.toml: line 1")
     endings = {

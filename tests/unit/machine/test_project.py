@@ -1,4 +1,4 @@
-"""The set-up and the check are proposed from the files of a project, and remembered in a file of the user."""
+"""The setup and the check are proposed from the files of a project, and remembered in a file of the user."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_without_uv_a_project_gets_its_own_environment(tmp_path: Path, monkeypat
 
 
 def test_writers_keep_the_entries_and_comments_of_others(tmp_path: Path) -> None:
-    """Choices that are saved at the same time are all remembered, beside what a person wrote."""
+    """Choices that are saved at the same time are all remembered, beside what a user wrote."""
     assert load(tmp_path) is None
     projects_file().parent.mkdir(parents=True)
     projects_file().write_text('# mine\n["/srv/shop"]\ntarget = "main"\n')

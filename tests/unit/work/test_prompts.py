@@ -22,7 +22,7 @@ def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
 
 
 def test_a_part_reads_the_task_that_was_split() -> None:
-    """The person wrote the requirements there, and the text of a part is short."""
+    """The user wrote the requirements there, and the text of a part is short."""
     parent = {"id": "t-1", "text": "Document everything", "description": "In British English."}
 
     assert "t-1: Document everything\nIn British English." in write_prompt({**TASK, "parent": parent}, WORKTREE, "")

@@ -1,4 +1,4 @@
-"""The counts in a transcript of Copilot CLI, which includes those of subagents. Its `cost` is not in dollars."""
+"""The counts in a transcript of Copilot CLI, which includes its subagents. Its `cost` is not in dollars."""
 
 from __future__ import annotations
 

@@ -307,5 +307,5 @@ async function setup(ctx) {
   return () => unloaded.abort()
 }
 
-// The plugin of a repository must not replace that of the user.
+// The plugin of a repository must not replace the user's plugin.
 export default { id: IS_REQUIRED ? "claudebench" : "claudebench-project", server, setup }

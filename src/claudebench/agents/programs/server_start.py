@@ -95,7 +95,7 @@ class ServerStarter:
 
         options = {"log_file": f"{self.path}/{LOG_FILE}", **options, "data_dir": self.path}
         words = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
-        process = subprocess.Popen(  # noqa: S603 - the options are those of the user
+        process = subprocess.Popen(  # noqa: S603 - the options are the user's own
             (sys.executable, "-P", "-m", "claudebench", "up", *words, "--detached", "--json"),
             stdin=subprocess.DEVNULL if listener < 0 else listener,
             stdout=subprocess.PIPE,

@@ -38,7 +38,7 @@ TEXT_COLUMNS = 2  # the first columns are aligned left, and the numbers after th
 EXPLANATION = """\
 Single calls go to one server with its default settings, as JSON-RPC over HTTP. Each connection sends its next request
 when it has checked the reply to the last one. Latency is the time until the caller has the reply. The rate includes the
-wait for the SQL record, and the CPU time is that of server, record, store and load. A: `task.create`, `task.update`,
+wait for the SQL record, and the CPU time covers server, record, store and load. A: `task.create`, `task.update`,
 `task.assign` and `task.complete` in turn. B: `fleet.report` on four peers and `system.quorum.vote` in turn; five votes
 make a decision. C: `system.batch.process` runs `task.create` for each item, and as many calls of `event.emit` follow,
 without subscribers. Each call has its own request, except for the items of a batch and the second row of B, which sends

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from claudebench.cli import output
-from claudebench.cli.caller import author_name, person_name
+from claudebench.cli.caller import author_name, current_user_name
 from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option, with_global_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
@@ -45,7 +45,7 @@ def list_(url: str, workspace: str, token_file: Any, json: bool) -> None:
 
     client = connect(url, workspace or None, token_file)
     sessions = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
-    agents = [session for session in sessions if session["agent"] != person_name()]
+    agents = [session for session in sessions if session["agent"] != current_user_name()]
     if json:
         output.print_json({"agents": agents})
     elif agents:
@@ -126,7 +126,9 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     sessions = client.call("session.list", allWorkspaces=True)["sessions"]
     if identity.is_guest:
         sessions = [session for session in sessions if session.get("person") == identity.member]
-    agents = [session for session in sessions if session["state"] != "ended" and session["agent"] != person_name()]
+    agents = [
+        session for session in sessions if session["state"] != "ended" and session["agent"] != current_user_name()
+    ]
     _print_halted(client, [agent for agent in agents if _is_halted(agent, answer["halts"])])
 
     # Several workspaces can have the same short name, and the user may have meant another one.

@@ -65,7 +65,7 @@ def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
 @json_option
 def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency_key: str | None, json: bool) -> None:
     """Call a command and print its result as JSON."""
-    client.acts_as_person = "never"
+    client.acts_as_user = "never"
     methods = _fetch_methods(client)
     if name not in methods:
         raise UnknownCommand(f"there is no command {name!r}", nearest=nearest(name, methods))

@@ -29,7 +29,7 @@ NAMED_DEPENDENCIES = 3  # how many of a task's dependencies the list names
 WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result from an agent or the merge queue
 MANAGE = "Add and follow tasks"
 # Matches the instructions for a model at the end of the hints in `domains/sessions/tools.py`.
-MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Continue|If it is a person)\b.*")
+MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Continue|If it is a human)\b.*")
 
 
 @click.command("output", epilog=example("claudebench task output t-1 --follow"))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from click.exceptions import Exit
 
 from claudebench.cli import output
-from claudebench.cli.caller import person_name
+from claudebench.cli.caller import current_user_name
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review.display import print_check_output
@@ -30,7 +30,7 @@ def create_reviewer(client: TerminalClient) -> Reviewer:
     return Reviewer(
         client=client,
         directory=Path.cwd(),
-        user_name=person_name,
+        user_name=current_user_name,
         progress=output.progress,
         on_warning=output.print_note,
         on_check_failed=print_check_output,

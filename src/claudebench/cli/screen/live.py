@@ -58,7 +58,7 @@ START_SERVER = ("", "  claudebench init    start the server and connect the agen
 def run(url: str, token_file: Path | None, *, json: bool) -> None:
     """Show the sessions until the user quits, or print them once if there is no terminal."""
     client = connect(url, None, token_file, timeout_s=REPLY_TIMEOUT_S)
-    client.acts_as_person = "always"
+    client.acts_as_user = "always"
     if json:
         output.print_json(client.call("session.list", allWorkspaces=True))
     elif sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM") != "dumb":

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from textwrap import shorten
 from typing import TYPE_CHECKING, Any
 
-from claudebench.cli.caller import person_name
+from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
 from claudebench.machine.workspace import shorten_workspaces
@@ -80,7 +80,7 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
     """Return the page of running sessions. The user's own terminal sessions appear only while they hold a task."""
     all_sessions = client.call("session.list", allWorkspaces=True)["sessions"]
     running = (session for session in all_sessions if session["state"] != "ended")
-    sessions = [session for session in running if session["agent"] != person_name() or "task" in session]
+    sessions = [session for session in running if session["agent"] != current_user_name() or "task" in session]
     questions = client.call("approval.list", allWorkspaces=True)["questions"]
     own_member = read_identity(client).member if questions else ""
     own_questions = [question for question in questions if question.get("member", "") == own_member]

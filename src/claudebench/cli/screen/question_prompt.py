@@ -84,7 +84,7 @@ class QuestionPrompt:
     def _merge_questions(self, open_questions: list[dict[str, Any]]) -> None:
         """Update the queue to the questions that are open now.
 
-        The question on the screen stays first. The user's own questions follow, and then those of other members.
+        The question on the screen stays first. The user's own questions follow, and then other members' questions.
         Within each of these two groups, known questions keep their order and new ones go to the end.
         """
         unplaced = {question_key(question): question for question in open_questions}

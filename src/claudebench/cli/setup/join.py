@@ -84,7 +84,7 @@ def _save_membership(url: str, token: MemberToken, ca_file: Path | None) -> None
     """Save the server's URL, the member's two tokens and any CA certificate in files that only the user can read."""
     folder = membership.membership_folder()
     is_same_server = bool(membership.find_membership(url))
-    contents = {membership.PERSON_FILE: str(token), membership.AGENTS_FILE: str(token.for_agents())}
+    contents = {membership.USER_FILE: str(token), membership.AGENTS_FILE: str(token.for_agents())}
     if ca_file:
         contents[membership.CA_FILE] = ca_file.read_text(encoding="utf-8")
     contents[membership.URL_FILE] = url

@@ -912,7 +912,7 @@ class AsyncSystemCommands(AsyncCommandGroup):
         boot_id: str | None = None, capabilities: Any = None, metadata: Mapping[str, Any] | None = None,
         **options: Unpack[CallOptions],
     ) -> RegisterResult:
-        """Register an instance and return the tasks that it holds. A new `boot_id` releases those of its last process.
+        """Register an instance and return the tasks that it holds. A new `boot_id` releases its last process's tasks.
         """
         return await self._run(
             "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,

@@ -1,4 +1,4 @@
-"""Commands that can run twice without harm, and those for persons.
+"""Commands that can run twice without harm, and those for users.
 
 Generated from the commands by `python scripts/reference.py`. Do not edit.
 """

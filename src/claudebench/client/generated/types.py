@@ -791,7 +791,7 @@ class HeldTask(ApiType, kw_only=True):
 class HookDecision(ApiType, kw_only=True):
     """The decision on a tool call. `recorded` is true if its event was stored before the reply was sent.
 
-    The `reason` of `ask` is for a person. With `stop`, the agent must end its turn, and shows its user the text.
+    The `reason` of `ask` is for a user. With `stop`, the agent must end its turn, and shows its user the text.
     """
 
     allow: bool
@@ -939,7 +939,7 @@ class ListedTask(ApiType, kw_only=True):
     is_asking: bool = False
     """Whether it waits for an answer of the user"""
     member: str = ""
-    """Whose it is. Take that of a colleague only if your user names it"""
+    """Whose it is. Take a colleague's task only if your user names it"""
 
 
 class LoadBalance(ApiType, kw_only=True):
@@ -966,7 +966,7 @@ class LockState(ApiType, kw_only=True):
 
     held: bool
     term: int
-    """Fencing token: higher than those of all earlier holders"""
+    """Fencing token: higher than the terms of all earlier holders"""
     lease_ms: int
     """The rest of the lease, in milliseconds"""
     holder: str | None = None
@@ -1031,7 +1031,7 @@ class Metrics(ApiType, kw_only=True):
 
     `average_latency` is the mean over all commands in milliseconds. `record_behind_ms` is the lag of the SQL record.
 
-    With the scope `fleet`, the measurements are those of all servers together, and `fleet` describes each of them.
+    With the scope `fleet`, the measurements are taken over all servers together, and `fleet` describes each of them.
     """
 
     events_processed: int
@@ -1094,9 +1094,9 @@ class OwnIdentity(ApiType, kw_only=True):
 class PartitionLag(ApiType, kw_only=True):
     """The progress of a consumer group in one partition. `holder` is the process that reads it now.
 
-    `behind` is the number of events in the log after `position`, including those of other partitions. `behind_ms` is
-    the age of the first of them. `gap` names the range of events that were deleted before the group had read them.
-    `fence` increases with each new holder, whose lease expires in `lease_ms`.
+    `behind` is the number of events in the log after `position`, across all partitions. `behind_ms` is the age of the
+    first of them. `gap` names the range of events that were deleted before the group had read them. `fence` increases
+    with each new holder, whose lease expires in `lease_ms`.
     """
 
     partition: int
@@ -1218,8 +1218,8 @@ class RecentActivity(ApiType, kw_only=True):
 
     `created`, `completed` and `failed` count tasks. `calls` counts the tool calls that the guard decided, `denied` the
     denied ones. `pending` is the number of pending tasks at the end of an interval. `guard_p99_us` is the 99th
-    percentile of the time for a decision, in microseconds; it needs 100 calls. `hour_guard_p99_us` is that of the whole
-    hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`, `denied`, `agents`, `deliveries` and
+    percentile of the time for a decision, in microseconds; it needs 100 calls. `hour_guard_p99_us` is measured over the
+    whole hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`, `denied`, `agents`, `deliveries` and
     `operator`.
     """
 

@@ -118,7 +118,7 @@ class Servers:
         return [name for server in self.known.values() for name in (server.name, *server.children)]
 
     def handle(self, topic: str, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
-        """Let `handler` answer the requests of a topic, those of this server included."""
+        """Let `handler` answer the requests of a topic, this server's requests included."""
         self._handlers[topic] = handler
 
     async def request(self, topic: str, data: bytes, timeout_s: float, server: str = "") -> Replies:
@@ -163,7 +163,7 @@ class Servers:
         )
 
     async def refresh(self) -> None:
-        """Renew the entry of this server, and read those of the others."""
+        """Renew the entry of this server, and read the other servers' entries."""
         this_server = ServerInfo(self.name, self.url, self.tokens, tuple(sorted(self.children)))
         began_s = monotonic()
         is_main_process = self.name == server_of(self.name)
@@ -193,7 +193,7 @@ class Servers:
             await self.connection.run(LEAVE, NO_WORKSPACE, self.name)
             raise SettingsError(
                 f"the server {other.url or other.name} uses this store with other tokens; copy the files token and "
-                "hook-token from its data directory to that of this server, and set the same CLAUDEBENCH_TOKEN"
+                "hook-token from its data directory to this server's, and set the same CLAUDEBENCH_TOKEN"
             )
 
     async def change_login_codes(self, step: Literal["add", "take"], code: str) -> bool:

@@ -250,7 +250,7 @@ class Consumer:
     def _apply_assignment(self, assignment: PartitionAssignment, fences: dict[int, int], until_s: float) -> None:
         """Start and stop workers so that they match the assigned partitions.
 
-        `fences` are those of the request. A partition that was lost during the call is not started again with its old
+        `fences` are the request's fences. A partition that was lost during the call is not started again with its old
         fence: the next request does not contain it, and takes it with a new one.
         """
         cursors = {

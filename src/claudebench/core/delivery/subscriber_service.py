@@ -131,7 +131,7 @@ class SubscriberService:
         other_groups = sum(len(other.subscriptions) for name, other in self.workspaces.items() if name != workspace)
         if other_groups + len(subscriptions) > GROUPS_MAX:
             _log_limit(
-                f"a server runs at most {GROUPS_MAX} subscribers: those of a workspace were not started",
+                f"a server runs at most {GROUPS_MAX} subscribers: one workspace's subscribers were not started",
                 workspace=workspace,
             )
             return

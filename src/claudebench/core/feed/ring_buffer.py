@@ -1,6 +1,6 @@
 """A ring buffer with the newest events of a workspace, encoded once for all listeners.
 
-The index of an event never changes: `begin` is the index of the oldest event in the buffer, `end` that of the next one.
+An event's index never changes: `begin` is the index of the oldest event in the buffer, `end` the index of the next one.
 `floor` is the position before `begin`, `last` the newest position. No event between them is missing.
 """
 

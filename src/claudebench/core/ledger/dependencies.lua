@@ -3,7 +3,7 @@
 -- KEYS  waits stuck freeing done
 
 -- A task that depends on task n is in the set waits:n, or in stuck:n if n has failed or was cancelled or deleted.
--- Its field `waiting` counts its dependencies of both kinds, and `blocked` those of the second.
+-- Its field `waiting` counts its dependencies of both kinds, and `blocked` only the second kind.
 local SETTLED_MAX = 100
 
 -- Returns the status of task n, or 'gone' if it does not exist. A completed task stays 'completed' after its deletion.

@@ -63,7 +63,7 @@ class Event(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True):
 class TraceContext(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     """The trace context of the request that caused an event. `role` is `operator`, `member` or ''.
 
-    `member`, `machine` and `address` are those of its `Identity`. Only the audit shows the address.
+    `member`, `machine` and `address` are taken from its `Identity`. Only the audit shows the address.
     """
 
     member: str = ""  # must stay first: Lua scripts read it at the start of the JSON

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from claudebench.core.record.projector import Projector
     from claudebench.core.record.rows import LogEntry
 
-LOG_SECTION = "events"  # the section before those of the projections
+LOG_SECTION = "events"  # the section before the projections' sections
 EVENT_POSITION = re.compile(r"(\d{1,16}-\d{1,16})?")
 TASK_NUMBER = re.compile(r"\d{0,14}")
 PAGE_SIZE = 500

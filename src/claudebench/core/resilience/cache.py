@@ -50,7 +50,7 @@ class OwnChanges:
             self._last_of_others = self.count
 
     def last(self, caller: str) -> int:
-        """Return the number of the last change of a caller, or that of a later change if it has been forgotten."""
+        """Return the number of a caller's last change, or the number of a later change if it has been forgotten."""
         return self._last.get(caller, self._last_of_others)
 
 
@@ -104,7 +104,7 @@ class ResultCache:
     async def get(
         self, call: PolicyCall, function: Callable[[], Awaitable[Any]], deadline: CallDeadline | None = None
     ) -> Any:
-        """Return a stored result, wait for that of an equal call, or run the function."""
+        """Return a stored result, wait for the result of an equal call, or run the function."""
         key = self._key(call)
         last_change = self._own_changes.last(call.caller)
         while True:

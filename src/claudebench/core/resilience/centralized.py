@@ -158,7 +158,7 @@ class QuotaOwner:
 
 
 class CentralizedStrategy:
-    """Decides about the calls of this process, and while it is the owner, about those of all others."""
+    """Decides about the calls of this process, and while it is the owner, about all other processes' calls."""
 
     pattern: ClassVar[Pattern] = Pattern.CENTRALIZED
 

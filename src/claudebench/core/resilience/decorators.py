@@ -171,7 +171,7 @@ def resilient(policy: Policy) -> Decorator:
     key is a function, it receives the arguments of the call. `resilience_of` returns the state of the circuit, and
     measurements.
 
-    A call can raise these errors, besides those of the function:
+    A call can raise these errors, besides the function's own:
         RateLimited: a rate limit is used up, or too many calls are running; retry after `data["retryAfterMs"]`.
         Unavailable: the circuit is open; retry after `data["retryAfterMs"]`.
         TimedOut: the function took too long and was cancelled.
@@ -251,7 +251,7 @@ def resilience_of(function: AsyncFunction) -> FunctionResilience:
 
 
 def _extend(function: AsyncFunction, policy: Policy) -> FunctionResilience:
-    """Merge the policy with that of the decorator directly below, if there is one."""
+    """Merge the policy with the policy of the decorator directly below, if there is one."""
     inner = getattr(function, "resilience", None)
     if not isinstance(inner, FunctionResilience) or inner.wrapper is not function:
         return FunctionResilience(function, policy)

@@ -76,7 +76,7 @@ class DistributedStrategy:
             return await self._circuits.admit(demand)
         permit = await self._circuits.admit(demand)
         if not demand.quotas and SCRIPT_CHECK.get():
-            return permit  # a call inside a command, whose first script may be that of this call
+            return permit  # a call inside a command, whose first script may be this call's script
         begins_with_script = self.begins_with_script.get(demand.command)  # None at the first call
         encoded = encode_demand(demand, is_probe=permit.probe > 0)
         if not begins_with_script:  # decide now, in a separate store call

@@ -5,7 +5,7 @@ Each call takes the same steps, from the outside to the inside. A step that the 
     concurrency     refuses a call if too many are running in this process
     rate limits     refuse a caller that is too fast       } one decision of the strategy,
     circuit         refuses calls of what is broken        } which keeps the state of both
-    cache           returns a known result, or that of an equal call which is running
+    cache           returns a known result, or the result of an equal call which is running
     timeout         cancels a call that takes too long
     retries         repeat the function after a temporary error
     function

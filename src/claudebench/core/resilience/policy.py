@@ -37,8 +37,8 @@ class RateLimit:
         calls: the number of calls.
         per_s: the period in seconds.
         burst: how many calls can come at once after a pause. Default: `calls`.
-        key: which calls are counted together. `caller`: those of one caller of the command. `command`: those of all its
-            callers. `server`: those of all its callers on one server. Any other text, such as `workspace`: those of all
+        key: which calls are counted together. `caller`: calls by one caller of the command. `command`: calls by all its
+            callers. `server`: calls by all its callers on one server. Any other text, such as `workspace`: calls to all
             commands that have an equal limit with this text. A function receives the arguments of the call, and calls
             of the command for which it returns the same text are counted together.
     """
@@ -225,5 +225,5 @@ class PolicyCall:
         self.arguments = arguments
         self.is_limited = is_limited
         self.cache_key = cache_key
-        self.is_reused = False  # whether the result is that of another call
+        self.is_reused = False  # whether the result is shared with another call
         self.age_ms = 0  # the age of a degraded result, else 0

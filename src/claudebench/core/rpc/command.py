@@ -102,7 +102,7 @@ def handler(
         consistency: the consistency that a caller can rely on.
         pattern: where the decision is made, a label in metrics and documentation. Default: the pattern of the domain;
             `CENTRALIZED` for an app.
-        pattern_reason: why the pattern differs from that of the domain; required in that case, unused by apps.
+        pattern_reason: why the pattern differs from the domain's; required in that case, unused by apps.
         policy: rate limit, circuit breaker, timeout and cache. Default: `Policy()`.
         changes: False for a query, which needs no idempotency key.
         right: who may call it. `read`: everybody with access. `work`: everybody except viewers. `person`: members and

@@ -109,7 +109,7 @@ class Caller(msgspec.Struct, frozen=True):
 
     @property
     def is_local(self) -> bool:
-        """Whether the paths that the caller names are those of the server's user on this machine."""
+        """Whether the paths that the caller names are the paths of the server's user on this machine."""
         return not self.identity.address
 
     @property

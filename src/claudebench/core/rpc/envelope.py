@@ -75,7 +75,7 @@ class _Identified(msgspec.Struct):
 
 
 class ReplyMetadata(msgspec.Struct, rename="camel", omit_defaults=True):
-    """The metadata of a reply; `position` is that of the event which the change appended.
+    """The metadata of a reply; `position` is the position of the event which the change appended.
 
     A degraded result is the last known one, `age_ms` old, because the command is not available.
     """

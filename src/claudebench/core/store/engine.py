@@ -158,7 +158,7 @@ def check_jemalloc(program: Path | str) -> Literal["usable", "missing", "not app
 
 
 def allocator_environment(program: Path | str) -> dict[str, str]:
-    """Return the variables that an engine needs beside those of this process."""
+    """Return the variables that an engine needs beside this process's environment."""
     return PRELOAD_JEMALLOC if check_jemalloc(program) == "usable" else {}
 
 

@@ -193,7 +193,7 @@ class RespProtocol(StoreSocket):
         self._sent_scripts.add(script.sha)
 
     def run(self, script: ScriptText, arguments: CommandArguments, span_id: int = 0) -> asyncio.Future[Any]:
-        """Call a script. `arguments` are those of EVAL after the text.
+        """Call a script. `arguments` are EVAL's arguments after the text.
 
         The first call sends the text: to load all scripts at once would take 0.15 s of CPU time at each start.
         If the script also exists as a Redis function, that is loaded in the background and used once it is ready. So

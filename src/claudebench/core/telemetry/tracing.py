@@ -4,7 +4,7 @@
 that runs for it adds spans with `begin_span`, which does nothing outside a trace. A part is complete when its last span
 has ended, and does not change after that: a task that outlives its request adds nothing to it.
 
-Identifiers are those of W3C Trace Context, so a part continues the trace of a client, and events continue the trace of
+Identifiers follow W3C Trace Context, so a part continues the trace of a client, and events continue the trace of
 the request that caused them.
 """
 
@@ -82,7 +82,7 @@ class TracePart(msgspec.Struct, eq=False):
     """One part of a trace: the spans of a request or delivery on this server, in the order in which they began.
 
     The first span is the root. `command` is the first command, or the kind of the root. `workspace` is empty for a
-    refused request. `has_failed` is set if the server failed in a span; a refusal, such as that of an unknown task, is
+    refused request. `has_failed` is set if the server failed in a span; a refusal, such as for an unknown task, is
     no failure. `waited_ns` is the time for which the caller wanted to wait, such as for a task.
 
     Without `is_detailed`, a part has only its root and its waits, and is kept only if it was slow or has failed.

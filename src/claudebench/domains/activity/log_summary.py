@@ -53,7 +53,7 @@ class LogSummaries:
     given_ms: Callable[[], str]
 
     async def read(self, workspace: str, after: str, window_ms: int) -> LogSummary:
-        """Return about 250 events after a position; '' begins with those of the last `window_ms`."""
+        """Return about 250 events after a position; '' begins with the events of the last `window_ms`."""
         now_ms, has_more, position, trimmed, pending, lines = await self.connection.run(
             SUMMARISE, workspace, self.given_ms(), after, window_ms
         )

@@ -27,7 +27,7 @@ class RecentActivity(msgspec.Struct, rename="camel"):
     `created`, `completed` and `failed` count tasks. `calls` counts the tool calls that the
     guard decided, `denied` the denied ones. `pending` is the number of pending tasks at the end of an interval.
     `guardP99Us` is the 99th percentile of the time for a decision, in microseconds; it needs 100 calls.
-    `hourGuardP99Us` is that of the whole hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`,
+    `hourGuardP99Us` is measured over the whole hour. `kinds` counts the events of the hour by kind: `tasks`, `calls`,
     `denied`, `agents`, `deliveries` and `operator`.
     """
 

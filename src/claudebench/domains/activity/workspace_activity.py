@@ -21,7 +21,7 @@ SLOT_MS = 10_000
 """A slot is a Unix time divided by this length."""
 INTERVAL_SLOTS = INTERVAL_MS // SLOT_MS
 SERIES = {"created": "task.created", "completed": "task.completed", "failed": "task.failed"}
-"""Event types with a series of their own. The other series are `events`, `pending` and those of `KINDS`."""
+"""Event types with a series of their own. The other series are `events`, `pending` and the series in `KINDS`."""
 PENDING = {"task.created": 1, "task.reopened": 1, "task.released": 1, "task.claimed": -1}
 """How events change the number of pending tasks."""
 SIGNIFICANT_BITS = 5  # durations are rounded up by 6 % at most, so that few different ones are stored

@@ -34,7 +34,7 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 
 
 class Coverage(NamedTuple):
-    """The hashes of the calls that an answer covers: only this call, those of its session, and those of all agents."""
+    """The hashes of the calls that an answer covers: only this call, its session's calls, and all agents' calls."""
 
     call: str
     session: str

@@ -80,9 +80,9 @@ def _create_store(store: type[AppStore], connection: Connection, scripts: dict[s
 
 
 def load_apps(names: str, reserved: Collection[str], is_hook: Callable[[object], bool]) -> LoadedApps:
-    """Load the apps in `names`, separated by commas, and those of all entry points.
+    """Load the apps in `names`, separated by commas, and the apps of all entry points.
 
-    A name is that of an installed module, or the path of a Python file or package. `reserved` holds the names of the
+    A name is an installed module, or the path of a Python file or package. `reserved` holds the names of the
     server's own commands.
 
     Raises:

@@ -49,7 +49,7 @@ FAILURES_MAX = 1_000
 """How many failures one reply contains."""
 BatchState = Literal["receiving", "processing", "completed", "cancelled"]
 PROCESSORS_MAX = 64
-WORKSPACE_PROCESSORS_MAX = 16  # so that slow batches of one workspace do not stop those of others
+WORKSPACE_PROCESSORS_MAX = 16  # so that slow batches of one workspace do not stop other workspaces
 RENEW_EVERY_S = 1.5
 ATTEMPTS_MAX = 3  # of an item that does not end in time
 MESSAGE_MAX = 300
@@ -234,7 +234,7 @@ class BatchRunner:
     _processors: dict[tuple[str, str, str], asyncio.Task[None]] = field(default_factory=dict)
 
     def join(self, workspace: str, batch_id: str, processor: str = "") -> asyncio.Task[None] | None:
-        """Process a batch in the background, and return the processor. Its name defaults to that of the server.
+        """Process a batch in the background, and return the processor. Its name defaults to the server's name.
 
         If 64 processors run on this server, or 16 for the workspace, others process the batch, or a later sweep
         continues it. The result is then None.

@@ -71,7 +71,7 @@ class LockState(msgspec.Struct, rename="camel"):
     """Whether the instance has the lock now. Without `holder`, the lock is free."""
 
     held: bool
-    term: Annotated[int, Meta(description="Fencing token: higher than those of all earlier holders")]
+    term: Annotated[int, Meta(description="Fencing token: higher than the terms of all earlier holders")]
     lease_ms: Annotated[int, Meta(description="The rest of the lease, in milliseconds")]
     holder: str | UnsetType = UNSET
 

@@ -81,7 +81,7 @@ class SharedState(Protocol):
     async def read(self, workspace: str, given_ms: str, key: str) -> StoredState: ...
 
     async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
-        """Write a value, or those of sites, and return the new version."""
+        """Write a value, or the values of sites, and return the new version."""
 
     async def delete(self, origin: Origin, key: str, version: int) -> str:
         """Delete a key, and return the position of the event."""

@@ -194,7 +194,7 @@ class ResolveGapsResult(msgspec.Struct):
 class PartitionLag(msgspec.Struct, rename="camel"):
     """The progress of a consumer group in one partition. `holder` is the process that reads it now.
 
-    `behind` is the number of events in the log after `position`, including those of other partitions. `behindMs` is the
+    `behind` is the number of events in the log after `position`, across all partitions. `behindMs` is the
     age of the first of them. `gap` names the range of events that were deleted before the group had read them.
     `fence` increases with each new holder, whose lease expires in `leaseMs`.
     """

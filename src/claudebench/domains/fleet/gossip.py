@@ -83,7 +83,7 @@ _decode_sides = msgspec.json.Decoder(list[list[str]]).decode
 
 @dataclass(frozen=True, slots=True)
 class GossipStore:
-    """The reports of all workspaces. Those of the servers are in `workspace`, their default one."""
+    """The reports of all workspaces. The servers' reports are in `workspace`, their default one."""
 
     connection: Connection
     workspace: str

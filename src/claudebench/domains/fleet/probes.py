@@ -4,7 +4,7 @@ Every 200 ms a server requests `/ping` from three others, in turn. When a server
 servers probe it at once, so that they soon agree.
 
 A server that was never reached is unknown, not lost: its advertised URL may be wrong, or a firewall in between. It is
-also unknown while another server answers at its URL, which may be that of a load balancer.
+also unknown while another server answers at its URL, which may be a load balancer's URL.
 """
 
 from __future__ import annotations

@@ -89,8 +89,8 @@ class AgentsResumed(EventPayload):
 
 
 EVENTS = (
-    EventType("agent.halted", "a person halted the agents; their tool calls are denied", AgentsHalted),
-    EventType("agent.resumed", "a person ended a halt of the agents", AgentsResumed),
+    EventType("agent.halted", "a user halted the agents; their tool calls are denied", AgentsHalted),
+    EventType("agent.resumed", "a user ended a halt of the agents", AgentsResumed),
 )
 
 
@@ -115,7 +115,7 @@ async def halt(
 async def resume(request: ResumeAgents, context: Context, halts: Halts, workspaces: Workspaces) -> HaltResult:
     """End the halt of a workspace, or every halt. The agents continue when their users ask them to.
 
-    A member ends only their own halts. An operator ends those of operators, or with `member` those of a member.
+    A member ends only their own halts. An operator ends the halts of operators, or with `member` the halts of a member.
     """
     workspace, member = await _find_scope(request.workspace, context, workspaces)
     member = request.member or member
@@ -163,7 +163,7 @@ def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
 async def _describe_change(
     type_: str, payload: AgentsHalted | AgentsResumed, context: Context, workspaces: Workspaces
 ) -> HaltEvent:
-    """Return the event for the log of the workspace, or for those of the workspaces that changed last."""
+    """Return the event for the log of the workspace, or for the logs of the workspaces that changed last."""
     who = context.identity
     names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(who, RECORDED_IN_MAX)
     origin = context.origin()

@@ -33,12 +33,12 @@ class HookRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw
 
 
 class CallRequest(HookRequest):
-    """A tool call that a person may have to approve."""
+    """A tool call that a user may have to approve."""
 
     tool: Tool
     params: Any
     wait_ms: Annotated[
-        int, Meta(ge=0, description="How long the agent waits for the reply, so that a person can approve the call")
+        int, Meta(ge=0, description="How long the agent waits for the reply, so that a user can approve the call")
     ] = 0
     worker_task: Annotated[
         TaskId | None, Meta(description="Id of the task for which `claudebench worker` runs the agent")
@@ -113,7 +113,7 @@ class ReceivedEvent(HookRequest):
 class HookDecision(msgspec.Struct, rename="camel", kw_only=True):
     """The decision on a tool call. `recorded` is true if its event was stored before the reply was sent.
 
-    The `reason` of `ask` is for a person. With `stop`, the agent must end its turn, and shows its user the text.
+    The `reason` of `ask` is for a user. With `stop`, the agent must end its turn, and shows its user the text.
     """
 
     allow: bool

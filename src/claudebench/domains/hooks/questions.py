@@ -1,4 +1,4 @@
-"""Asks a person about tool calls, in the queue of all questions and beside the permission dialogs of agents.
+"""Asks a user about tool calls, in the queue of all questions and beside the permission dialogs of agents.
 
 An agent sends up to three events for a call: before it, when its dialog asks the user, and after the call. The second
 one does not contain the id of the call, so the server keeps the latest calls in memory. After a restart, or if these
@@ -33,7 +33,7 @@ DIALOG_MAX_MS = 3_600_000
 AGENT_RULE = Decision("ask", "the permission settings of the agent require an approval.")
 DENIED = "do not try it in another way; continue with other work, or ask the user what to do instead."
 LATER = "Continue with other work. You get a message when the user has answered; then repeat exactly this call."
-UNATTENDED_WAIT_MS = 60_000  # the task can wait for a person without a worker
+UNATTENDED_WAIT_MS = 60_000  # the task can wait for a user without a worker
 UNATTENDED = (
     "Nobody is here to approve it, so do not repeat it or try it in another way. If the task needs it, call "
     "finish_task with question, and name the call. Otherwise continue without it."
@@ -82,7 +82,7 @@ class CallQuestions:
         self._allowed_files: deque[object] = deque(maxlen=CALLS_KEPT)
 
     def recall(self, decision: Decision, call: ToolCall, context: Context) -> Decision:
-        """Turn an `ask` into `allow` if a person has allowed this use of the file, for this session and rule."""
+        """Turn an `ask` into `allow` if a user has allowed this use of the file, for this session and rule."""
         if decision.file_use and call.session_id and _identify_file(decision, call, context) in self._allowed_files:
             return msgspec.structs.replace(decision, decision="allow", reason="this file was approved in this session")
         return decision
@@ -100,7 +100,7 @@ class CallQuestions:
             return msgspec.structs.replace(
                 decision,
                 decision="allow" if decision.modified is None else "rewrite",
-                reason=f"a person approved it ({answer.id})",
+                reason=f"a user approved it ({answer.id})",
                 warnings=(*decision.warnings, *notes),
             )
         if answer.state != "denied" and dialog.kind != "none":
@@ -217,7 +217,7 @@ class CallQuestions:
 
 
 def describe_for_dialog(asked: Decision) -> str:
-    """Return the text that a person reads in the permission dialog of an agent, beside the call."""
+    """Return the text that a user reads in the permission dialog of an agent, beside the call."""
     rule = asked.rule_id and f"(ClaudeBench rule: {asked.rule_id})"
     return " ".join(filter(None, (asked.consequence, rule, _describe_file_approval(asked))))
 

@@ -89,7 +89,7 @@ class CallSaving:
         return cls(request, start, snapshots, is_local, effects)
 
     async def save(self) -> None:
-        """Take the snapshot. From then on, changes of the checkout count as those of the call."""
+        """Take the snapshot. From then on, changes of the checkout count as the call's changes."""
         if self.request.agent in SERIAL_AGENTS:  # a call that the user has refused in the dialog has no end
             self.snapshots.end(self.start.workspace, self.start.agent)
         if self.is_local:

@@ -177,11 +177,11 @@ def _task_ids(numbers: list[int]) -> list[str]:
 async def register(
     request: model.RegisterRequest, context: Context, instances: InstanceStore, workspaces: Workspaces, members: Members
 ) -> model.RegisterResult:
-    """Register an instance and return the tasks that it holds. A new `bootId` releases those of its last process."""
+    """Register an instance and return the tasks that it holds. A new `bootId` releases its last process's tasks."""
     origin = context.origin(request.instance)
     member = context.identity.member
     if member and member_of(origin.actor) != member:  # an operator, whose worker would run the tasks of the owner
-        raise Unauthorized(f"register {origin.actor} with the token of your agents, not with that of an operator")
+        raise Unauthorized(f"register {origin.actor} with the token of your agents, not with an operator's")
     for name in sorted(set(request.from_members) - {OWNER, EVERYBODY}):
         await members.find(name)  # raises for an unknown member
     workspaces.add(context.workspace)

@@ -1,7 +1,7 @@
 """`lease.*`: takes leases for the files that a tool call changes, and explains conflicts to the agent.
 
 Agents in one repository can have different workspaces: one was started in the directory above, or with another setting.
-Their leases must meet in one place, so they are in the workspace of the repository, or in that of its first editor.
+Their leases must meet in one place, so they are in the workspace of the repository, or in its first editor's.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class PathsLeased(EventPayload):
 class PathsReleased(PathsLeased):
     """Files whose leases have ended, and their former holder.
 
-    `reason` is `session ended`, `task ended`, `turn ended`, `inactive`, `released` by a person, or `handed over` by the
+    `reason` is `session ended`, `task ended`, `turn ended`, `inactive`, `released` by a user, or `handed over` by the
     holder, or to an agent that it has started.
     """
 
@@ -222,7 +222,7 @@ class PathLeases:
         return [lease for lease in leases if not location or lease.held.location == location][:limit]
 
     async def _take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
-        """Take the leases of one workspace after the other. Nearly always there is one: that of the session."""
+        """Take the leases of one workspace after the other. Nearly always there is one: the session's."""
         position = ""
         answer = LeaseAnswer("", [], [])
         cwd, parts = await self._divide(request, context)
@@ -442,7 +442,7 @@ async def release(
         matching = [lease for lease in listed if lease.held.location.path == request.path]
     allowed = [lease for lease in matching if context.identity.may_change(member_of(lease.held.holder))]
     if matching and not allowed:
-        raise Unauthorized(f"{matching[0].held.holder} is the agent of another person; ask them or an operator")
+        raise Unauthorized(f"{matching[0].held.holder} is another user's agent; ask them or an operator")
     if allowed:  # all are in one workspace
         origin = replace(context.origin(), workspace=allowed[0].workspace)
         context.record_change(await store.release(origin, [lease.held for lease in allowed]))

@@ -58,7 +58,7 @@ class ScheduleRunner:
     tracer: Tracer = NO_TRACER
     problems: dict[str, str] = field(default_factory=dict)
     _check_at_s: dict[str, float] = field(default_factory=dict)
-    _clock_offset_s: float = 0.0  # the clock of the store minus that of this process
+    _clock_offset_s: float = 0.0  # the clock of the store minus the clock of this process
     _rotation: Rotation = field(init=False)
 
     def __post_init__(self) -> None:

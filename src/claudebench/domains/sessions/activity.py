@@ -97,7 +97,7 @@ class _RunningTool(msgspec.Struct):
 
 
 class RunningCalls:
-    """The running tool calls of each session, and its latest commands. Those of a subagent count for its session."""
+    """The running tool calls of each session, and its latest commands. A subagent's calls count for its session."""
 
     def __init__(self) -> None:
         self._calls: dict[tuple[str, str], dict[str, _RunningTool]] = {}  # by workspace and session, then by call id
@@ -110,7 +110,7 @@ class RunningCalls:
         return (session.workspace, session.instance_id.partition(".")[0]) in self._calls
 
     def find_latest(self, session: Session) -> ToolCall | None:
-        """Return the running call that began last. Those of subagents do not count here."""
+        """Return the running call that began last. Subagents' calls do not count here."""
         calls = self._calls.get((session.workspace, session.instance_id.partition(".")[0]), {})
         for running in reversed(calls.values()):
             if running.instance_id == session.instance_id:

@@ -361,7 +361,7 @@ class SessionDirectory:
             return request.without_instance()
         if session := await self._registration.find_by_process(request.pids, clues.agent):
             return session
-        # The command line names no agent: its user is a person, unless the process belongs to a known session.
+        # The command line names no agent: its user is a human, unless the process belongs to a known session.
         if clues.agent and not request.is_late:
             process = find_agent(request.pids)
             if process:

@@ -85,9 +85,9 @@ class Activity(NamedTuple):
 
 
 class SessionCounts(NamedTuple):
-    """The agent sessions of a workspace by state, the questions that wait for a person, and the leased files.
+    """The agent sessions of a workspace by state, the questions that wait for a user, and the leased files.
 
-    A session is `waiting` while a person has to answer its question, and `silent` as in `session.list`.
+    A session is `waiting` while a user has to answer its question, and `silent` as in `session.list`.
     """
 
     working: int

@@ -47,7 +47,7 @@ class Handover(NamedTuple):
     """A task that a session works on, its comments, and the memory of the session that had it before.
 
     `began_ms` and `ended_ms` limit the time in which that session, `former`, worked on the task. `former_directory` is
-    empty if both sessions began in the same directory, or one of them below that of the other. It `is_repeated` if
+    empty if both sessions began in the same directory, or one of them below the other's. It `is_repeated` if
     the session had the task already.
     """
 

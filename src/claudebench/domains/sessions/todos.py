@@ -114,7 +114,7 @@ class TodoStore:
     ) -> Change[None]:
         """Replace the list of the actor, or change single todos. A list that stays the same appends no event.
 
-        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is that of the event.
+        `todos` has each `Todo` or `TodoChange` as JSON, `subject` is the event's subject.
         """
         items = [
             (todo.get("id", ""), todo.get("removed", False), *(todo.get(name, "") for name in _FIELDS))

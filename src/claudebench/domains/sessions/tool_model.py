@@ -149,7 +149,7 @@ class ListedTask(msgspec.Struct, rename="camel", omit_defaults=True):
     type: Annotated[str, Meta(description="Type of a task that only a worker program can take")] = ""
     run_at: Annotated[str, Meta(description="When a delayed task can be taken")] = ""
     is_asking: Annotated[bool, Meta(description="Whether it waits for an answer of the user")] = False
-    member: Annotated[str, Meta(description="Whose it is. Take that of a colleague only if your user names it")] = ""
+    member: Annotated[str, Meta(description="Whose it is. Take a colleague's task only if your user names it")] = ""
 
     def __str__(self) -> str:
         state = "waits for others" if self.waits_for else STATES.get(self.status, self.status)

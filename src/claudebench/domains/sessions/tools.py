@@ -60,7 +60,7 @@ NOT_HELD = "You do not have the file {}, so nothing was handed over; list_tasks 
 READS_WHEN = {
     "working": "reads the message after its next tool call",
     "idle": "reads the message when its user writes to it",
-    "": "has sent no hook yet. If it is a person, write to your user instead",
+    "": "has sent no hook yet. If it is a human, write to your user instead",
 }
 ATTENDED = {
     "question": "your user is here, so ask them in your reply; you keep the task",
@@ -76,7 +76,7 @@ NEXT_HINTS: dict[tool_model.Outcome, str] = {
 class MessageWritten(EventPayload):
     """A message for the session `to` or for its author. A text on a task is a comment: `task.commented`.
 
-    `by` is the person who wrote it, if it was no session.
+    `by` is the user who wrote it, if it was no session.
     """
 
     text: str
@@ -261,9 +261,9 @@ async def _worker_task(context: Context, sessions: SessionStore) -> str:
 
 
 def _check_reader(to: str, context: Context) -> None:
-    """Refuse a message to the agent of another person: the text would run code on their machine."""
+    """Refuse a message to another user's agent: the text would run code on their machine."""
     if to and not context.identity.may_change(member_of(to)):
-        raise Unauthorized(f"{to} is the agent of another person, so only they or an operator can write to it")
+        raise Unauthorized(f"{to} is another user's agent, so only they or an operator can write to it")
 
 
 async def _find_agent(recipient: str, context: Context) -> str:

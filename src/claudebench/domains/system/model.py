@@ -304,7 +304,7 @@ class Metrics(msgspec.Struct, rename="camel"):
 
     `averageLatency` is the mean over all commands in milliseconds. `recordBehindMs` is the lag of the SQL record.
 
-    With the scope `fleet`, the measurements are those of all servers together, and `fleet` describes each of them.
+    With the scope `fleet`, the measurements are taken over all servers together, and `fleet` describes each of them.
     """
 
     events_processed: int

@@ -109,8 +109,8 @@ class CentralizedScheduler:
     """A scheduler in which the leader assigns all tasks of a workspace. Workers get only tasks reserved for them.
 
     Every server of the workspace runs this loop, but only the leader reserves tasks: when a task becomes ready, when a
-    worker finds none, and at least every `RENEW_EVERY_S` seconds. Reservations move to workers that join; those of a
-    dead worker are released by the sweep. If the leader dies, no worker gets a new task until the next one is elected.
+    worker finds none, and at least every `RENEW_EVERY_S` seconds. Reservations move to workers that join; the sweep
+    releases a dead worker's reservations. If the leader dies, no worker gets a new task until the next one is elected.
     """
 
     pattern: ClassVar[Pattern] = Pattern.CENTRALIZED

@@ -80,7 +80,7 @@ def summarise_trace(trace: TraceTree) -> TraceSummary:
 
 
 def _split(spans: Sequence[TraceSpan]) -> Iterable[list[TraceSpan]]:
-    """Return the spans of the request, and those of each part that it caused but did not wait for."""
+    """Return the spans of the request, and the spans of each part that it caused but did not wait for."""
     by_id = {span.id: span for span in spans}
     parts: dict[str, list[TraceSpan]] = defaultdict(list)
     for span in spans:

@@ -49,7 +49,7 @@ _encode = msgspec.json.Encoder().encode
 class ListSavedCalls(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     """A request to list the calls that can be undone (`undo.list`)."""
 
-    target: Annotated[str, Meta(max_length=200, description="Only this call, or those of this agent or task")] = ""
+    target: Annotated[str, Meta(max_length=200, description="Only this call, or the calls of this agent or task")] = ""
     limit: Annotated[int, Meta(ge=1, le=200, description="Maximum number of calls")] = 20
     all_workspaces: AllWorkspaces = False
 

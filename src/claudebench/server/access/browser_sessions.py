@@ -2,7 +2,7 @@
 
 `claudebench open` exchanges a token for a code. The browser exchanges the code for a cookie with the identity of the
 token, and for a session key. Browsers send cookies to all ports of a host, also to the development server of an agent.
-So the cookie alone is enough to read, and to change what an agent may change. For the commands of a person, a page also
+So the cookie alone is enough to read, and to change what an agent may change. For a user's commands, a page also
 sends the session key, which is in the local storage of the browser: only pages of the same port can read that.
 
 Codes, cookies and session keys are signatures with the tokens of the server and of the member. They are valid for all

@@ -29,7 +29,7 @@ FAILED_MAX = 100  # tasks of a workspace
 
 
 class AttentionItem(msgspec.Struct, frozen=True):
-    """An item that needs the user. `id` is that of its element on the page `/`, and unique in all workspaces."""
+    """An item that needs the user. `id` is the id of its element on the page `/`, and unique in all workspaces."""
 
     workspace: str
     id: str

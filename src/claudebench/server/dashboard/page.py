@@ -111,7 +111,7 @@ class PageRequest:
         return f"{self.root}{path}{'?' if query else ''}{query}"
 
     async def read(self, command: str, /, workspace: str = "", **params: Any) -> Any:
-        """Return the result of a command that changes nothing. Names of parameters are those of the API.
+        """Return the result of a command that changes nothing. Names of parameters are the same as in the API.
 
         Raises:
             ClaudeBenchError: the command failed.

@@ -32,7 +32,7 @@ class StrategyFigures(msgspec.Struct, rename="camel", kw_only=True, omit_default
         lost: operations that never had an effect.
         repeated: operations that had their effect twice.
         cpu_ms: CPU time of all servers and the store for 1,000 operations, while all components use this pattern.
-        imbalance: operations of the busiest worker, divided by those of the least busy one.
+        imbalance: operations of the busiest worker, divided by the operations of the least busy one.
         excess: calls that were admitted above the limit, as a share of the limit.
         store_calls: round trips to the store for each operation, while all components use this pattern.
     """

@@ -164,7 +164,7 @@ ALERTS = (
         "warning",
         "max by (job) (claudebench_approval_waiting_seconds) > 600",
         "0m",
-        "An agent has waited for the answer of a person for {{ $value | humanizeDuration }}",
+        "An agent has waited for a user's answer for {{ $value | humanizeDuration }}",
         "Answer it with `claudebench approval watch`.",
     ),
     Alert(
@@ -172,7 +172,7 @@ ALERTS = (
         "warning",
         "max by (job) (claudebench_halts) > 0 or max by (job) (claudebench_delivery_paused) > 0",
         "1h",
-        "A person stopped agents or deliveries over an hour ago",
+        "A user stopped agents or deliveries over an hour ago",
         "If the reason is gone, type `claudebench resume` or `claudebench event delivery resume`.",
     ),
     Alert(

@@ -81,9 +81,9 @@ WAITING_CLAIMS = _gauge("claudebench_waiting_claims", "Claims that wait for a ta
 # Agents and people
 INSTANCES = _store_gauge("claudebench_instances", "Instances by state: live or offline", "state")
 AGENTS = _store_gauge(
-    "claudebench_agents", "Agent sessions by state: working, idle, silent, or waiting for a person", "state"
+    "claudebench_agents", "Agent sessions by state: working, idle, silent, or waiting for a user", "state"
 )
-APPROVALS_WAITING = _store_gauge("claudebench_approvals_waiting", "Tool calls that wait for the answer of a person")
+APPROVALS_WAITING = _store_gauge("claudebench_approvals_waiting", "Tool calls that wait for a user's answer")
 APPROVAL_WAITING_TIME = _store_gauge(
     "claudebench_approval_waiting_seconds", "Time since the oldest open question was asked"
 )

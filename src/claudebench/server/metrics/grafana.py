@@ -300,7 +300,7 @@ def _panel(panel: Panel, place: Json) -> Json:
 
 
 def _describe(panel: Panel) -> str:
-    """Return the help texts of the metrics in a panel. Those of histograms describe durations, not rates."""
+    """Return the help texts of the metrics in a panel. Histogram help texts describe durations, not rates."""
     names = (name.removesuffix("_bucket") for query in panel.queries.values() for name, _ in _METRIC.findall(query))
     return ". ".join(HELP_TEXTS[name] for name in dict.fromkeys(names) if name in HELP_TEXTS)
 

@@ -36,7 +36,7 @@ class HttpConnections:
     """The open HTTP connections: at most `limit`, and 64 more that keep the guard reachable.
 
     A connection is busy while the server handles a complete request, and idle while it waits for the client. When a
-    connection is opened above the limit, the one that has been idle the longest is closed, and those of other users
+    connection is opened above the limit, the one that has been idle the longest is closed, and other users' connections
     first. If none is idle, the 64 further connections are for hooks only.
 
     Connections whose call waits for a task are not counted. They have the same limit again, so that idle workers do not

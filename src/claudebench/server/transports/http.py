@@ -57,7 +57,7 @@ class RequestSource(Protocol):
 class HttpRequest(msgspec.Struct):
     """A request whose head has arrived.
 
-    `address` is that of the client, and `peer_user` its user as `find_peer_user` returns it. `path` is decoded.
+    `address` is the client's address, and `peer_user` its user as `find_peer_user` returns it. `path` is decoded.
     `header_list` has names in lower case; `headers` is empty until they are checked. `unread` is the part of the body
     that has arrived and was not taken yet. `failure` says why the rest will never arrive.
     """

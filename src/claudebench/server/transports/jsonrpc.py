@@ -101,7 +101,7 @@ async def _run_batch(
 
 
 async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:
-    """Return the results or exceptions of calls. Each slice after the first takes turns with those of other batches.
+    """Return the results or exceptions of calls. Each slice after the first takes turns with other batches.
 
     So large batches fill neither the event loop nor the queue of the store, where all other callers would wait.
     """

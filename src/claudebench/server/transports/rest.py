@@ -46,7 +46,7 @@ async def answer(
 
 
 def is_command_path(path: str) -> bool:
-    """Return whether the path has two or three segments, like those of all commands."""
+    """Return whether the path has two or three segments, like the paths of all commands."""
     return path.count("/") in SEGMENT_COUNTS
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.programs.pool import wait_forever
-from claudebench.worker.job import AskPerson, Job, Paused
+from claudebench.worker.job import AskUser, Job, Paused
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class WorkerBudgets:
         """Make sure that all budgets allow a program to start.
 
         Raises:
-            AskPerson: the task's budget is used up.
+            AskUser: the task's budget is used up.
             Paused: the daily budget or this run's budget is used up. The worker stops claiming tasks.
         """
         task_ids = [*self._seen, job.id]
@@ -75,7 +75,7 @@ class WorkerBudgets:
         if reached := await self.find_reached(taskId=job.id):
             reason = f"{reached['notice']}; to continue, type: {reached['nextStep']}"
             if reached["id"] == job.id:
-                raise AskPerson(reason, "budget")
+                raise AskUser(reason, "budget")
             self._pool.pause_queue(reason, self._wait_for_day)
             raise Paused("the queue is paused")
         if self._is_used_up():

@@ -20,7 +20,7 @@ from claudebench.work.programs.arguments import find_program
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
-from claudebench.worker.job import OUTPUT_MAX, AskPerson, FailTask, Job, Paused, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.job import OUTPUT_MAX, AskUser, FailTask, Job, Paused, ReleaseTask, SplitTask, to_utf8
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ class ProgramRunner:
 
         Raises:
             FailTask: it has failed.
-            AskPerson: it has a question, was left without an approval, or has used up the budget of its task.
+            AskUser: it has a question, was left without an approval, or has used up the budget of its task.
             ReleaseTask: it gave the task back, or exited with 75.
         """
         outcome = ending.report.get("outcome")
@@ -238,10 +238,10 @@ class ProgramRunner:
         if outcome == "failed":
             raise FailTask(summary)
         if outcome == "question":
-            raise AskPerson(summary)
+            raise AskUser(summary)
         if outcome == "given_back":
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
-                raise AskPerson(f"The agent gives this task back. What should it do? {summary}")
+                raise AskUser(f"The agent gives this task back. What should it do? {summary}")
             author = ending.report.get("instanceId", "worker")
             await self.call("task.comment", id=job.id, text=summary, instanceId=author)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
@@ -251,7 +251,7 @@ class ProgramRunner:
             await self.budgets.require(job)
             raise Paused("the budget was raised while the agent stopped")
         if call := ending.report.get("waitedFor"):
-            raise AskPerson(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
+            raise AskUser(f"Nobody approved this call: {call}. Answer when you can approve it, or name another way.")
         if ending.code == TRY_LATER:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:

@@ -8,7 +8,7 @@ gets SIGTERM first, and SIGKILL ten seconds later, or after a second SIGTERM.
 The other end of WORKER_PIPE belongs to the worker only. When it closes, the worker has ended, and all processes are
 killed at once, because another worker will get the task.
 
-On Linux this includes processes that have left the process group, on other systems only those of the group.
+On Linux this includes processes that have left the process group, on other systems only the members of the group.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A repository with a landing branch, in which the test plays the agents and the person."""
+"""A repository with a landing branch, in which the test plays the agents and the user."""
 # ruff: noqa: D102
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Two clones land and revert on one remote, and are interrupted, while a person merges in every way."""
+"""Two clones land and revert on one remote, and are interrupted, while a user merges in every way."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def act_as_person(shop: Shop, random: Random, name: str) -> set[str]:
         else:
             shop.git("merge", "--squash", random.choice([tip, *(each.commit for each in pending)]))
             shop.git("commit", "--no-edit" if how == "squash" else "--message=squashed")
-    except subprocess.CalledProcessError:  # the person gives up at a conflict of their own
+    except subprocess.CalledProcessError:  # the user gives up at a conflict of their own
         shop.git("reset", "--hard", "origin/main")
     shop.git("push", "origin", "main")
     return {name} if (shop.path / name).exists() else set()
@@ -78,7 +78,7 @@ async def run(path: Path, seed: int, rounds: int) -> None:
     commits = await log(one.checkout.git, tip)
     for number in landed:
         marks = {each.id: each.marks[0] for each in commits if each.trailers.get("Task") == f"t-{number}"}
-        assert len(set(marks.values())) == 1  # the others are copies that the person has made
+        assert len(set(marks.values())) == 1  # the others are copies that the user has made
         assert marks.keys() & {*one.checked, *two.checked}
         assert await one.branch.find(task(number)) in marks
     await one.branch.merge()

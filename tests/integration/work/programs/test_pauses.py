@@ -246,7 +246,7 @@ async def test_the_person_sees_a_pause_and_ends_it(api: AsyncClient, shared: Ser
 
 
 async def test_a_pause_of_the_queue_ends_with_its_cause(api: AsyncClient) -> None:
-    """A waiting worker then goes on, also if the pause interrupted a claim. With `--until-empty`, it ends instead."""
+    """A waiting worker then continues, also if the pause interrupted a claim. With `--until-empty`, it ends instead."""
     worker = PausingWorker(api, exit_code_in_text)
     cause = asyncio.get_running_loop().create_future()
     async with worker.running(until_empty=False):

@@ -128,7 +128,7 @@ async def test_a_person_goes_on_with_the_conversation(asking: RawClient) -> None
 
 @pytest.mark.parametrize("decision", ["allow", "deny"])
 async def test_a_call_without_an_answer_is_reported(asking: RawClient, shared: Server, decision: str) -> None:
-    """The worker learns of a call that nobody answered, but not of one that ran later or that a person denied."""
+    """The worker learns of a call that nobody answered, but not of one that ran later or that a user denied."""
     session = await start_agent(asking)
     call = {**PUSH, "canAsk": False, "workerTask": "t-1"}
 

@@ -1,4 +1,4 @@
-"""A task waits without a worker: for the answer of a person, or for its parts."""
+"""A task waits without a worker: for a user's answer, or for its parts."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def claim(client: RawClient, *roles: str) -> dict[str, Any]:
 
 
 async def ask(client: RawClient, kind: str = "question") -> dict[str, Any]:
-    """Create a task with one attempt that waits for a person, and return it."""
+    """Create a task with one attempt that waits for a user, and return it."""
     await client.call("task.create", text="Replace umlauts", maxAttempts=1)
     return dict(await client.call("task.ask", **await claim(client), question="By default?", kind=kind))
 

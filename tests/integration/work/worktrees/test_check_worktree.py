@@ -41,7 +41,7 @@ async def test_without_a_check_nothing_passes(shop: Path) -> None:
 
 
 async def test_the_check_gets_no_token_and_its_output_is_bounded(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The set-up gets none either. The result has the end of the output."""
+    """The setup gets none either. The result has the end of the output."""
     for name in ("CLAUDEBENCH_TOKEN", "CLAUDEBENCH_TOKEN_FILE", "CLAUDEBENCH_URL", "CLAUDEBENCH_REDIS_URL"):
         monkeypatch.setenv(name, "secret")
 
@@ -52,7 +52,7 @@ async def test_the_check_gets_no_token_and_its_output_is_bounded(shop: Path, mon
 
 
 async def test_the_output_has_no_colours(shop: Path) -> None:
-    """Some projects force them. They would hide the text from a person, and use up the space for it."""
+    """Some projects force them. They would hide the text from a user, and use up the space for it."""
     result = await check(shop, r"printf '\033[1;31m1 failed'; printf '\033[0m%.0s' $(seq 5000)")
     assert result.output == "1 failed"
 
@@ -77,7 +77,7 @@ async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
     ],
 )
 async def test_a_check_leaves_nothing_for_the_next(shop: Path, mess: str) -> None:
-    """The next one finds the files of its commit and of the set-up, and no others."""
+    """The next one finds the files of its commit and of the setup, and no others."""
     show = "find . | sort; cat src/shop.py data/db; git rev-parse HEAD"
     setup = "mkdir data; echo 1 > data/db"
     before = await check(shop, f"{show}; ({mess})", setup)
@@ -86,7 +86,7 @@ async def test_a_check_leaves_nothing_for_the_next(shop: Path, mess: str) -> Non
 
 
 async def test_stale_bytecode_does_not_decide(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Python takes a file with the same size and second for unchanged, also if the set-up has compiled it."""
+    """Python takes a file with the same size and second for unchanged, also if the setup has compiled it."""
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
     command = f"cd src; touch -t 202601010000 *.py; {sys.executable} -S -c 'import shop'"
     first = await check(shop, command, setup=command)

@@ -211,7 +211,7 @@ async def test_a_committed_cache_is_no_cache(shop: Path) -> None:
 
 
 async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
-    """This holds if the agent runs the set-up again and commits everything, but not for a file that it edits."""
+    """This holds if the agent runs the setup again and commits everything, but not for a file that it edits."""
     setup = (
         "echo 1 > uv.lock; echo 1 > a; mkdir -p vendor reports; test -e vendor/x || touch vendor/x; chmod 500 vendor"
     )
@@ -255,7 +255,7 @@ async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:
     ],
 )
 async def test_the_only_copy_of_a_file_stays(shop: Path, script: str, kept: str) -> None:
-    """This includes a file in a directory that the set-up made."""
+    """This includes a file in a directory that the setup made."""
     async with check_out(await open_worktrees(shop, "mkdir reports; touch reports/empty")) as worktree:
         act(worktree, script)
         assert (await worktree.snapshot()).commit == worktree.base
@@ -273,7 +273,7 @@ async def test_commits_that_the_agent_left_behind_stay(shop: Path) -> None:
 
 
 async def test_a_submodule_can_be_used_but_not_moved(shop: Path, tmp_path: Path) -> None:
-    """The set-up fills it. An edit in it is not deleted, and a new commit in it is refused."""
+    """The setup fills it. An edit in it is not deleted, and a new commit in it is refused."""
     git(shop, *ADD_SUBMODULE, str(scratch_repository(tmp_path / "lib", {"x": ""})), "lib")
     git(shop, "commit", "-qm", "lib")
     worktrees = await open_worktrees(shop, "git -c protocol.file.allow=always submodule update --init")
@@ -414,7 +414,7 @@ async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch
 
 
 async def test_a_failed_setup_stops_only_a_task_without_work(shop: Path) -> None:
-    """A change that breaks the set-up goes back to the agent, which could otherwise never mend it."""
+    """A change that breaks the setup goes back to the agent, which could otherwise never fix it."""
     worktrees = await open_worktrees(shop, "touch half; grep a a || { echo broken; exit 1; }")
     async with check_out(worktrees) as worktree:
         act(worktree, "echo 1 > a")
@@ -446,7 +446,7 @@ async def test_the_environment_leads_into_the_worktree(shop: Path, monkeypatch: 
 
 
 async def test_no_file_of_an_agent_makes_git_run_a_command(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The worker runs no hook, monitor or driver of a worktree, and the user's own filter goes on working."""
+    """The worker runs no hook, monitor or driver of a worktree, and the user's own filter keeps working."""
     canary = shop.parent / "canary"
     attributes = "a filter=own merge=own diff=own\nevil filter=large\n"
     commit_files(shop, {"upper.sh": "tr a-z A-Z", "driver.sh": "exit 1", ".gitattributes": "a merge=own\n"})

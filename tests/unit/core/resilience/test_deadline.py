@@ -39,7 +39,7 @@ async def hang() -> None:
 
 
 async def test_a_call_that_takes_too_long_is_cancelled() -> None:
-    """The call fails with the error of the time limit, and its task can go on."""
+    """The call fails with the error of the time limit, and its task can continue."""
     with pytest.raises(TimeIsOver):
         await limit().run(hang)
     task = asyncio.current_task()
@@ -79,7 +79,7 @@ async def test_a_function_cannot_hide_that_its_time_is_over(function: Callable[[
 
 
 async def test_a_late_result_is_returned() -> None:
-    """It says more than a timeout, whose outcome is unknown. The task can go on."""
+    """It says more than a timeout, whose outcome is unknown. The task can continue."""
     assert await limit().run(swallow) == "late"
     await asyncio.sleep(0)
 

@@ -235,7 +235,7 @@ async def test_long_keys_of_a_limit_stay_different() -> None:
 
 
 async def test_a_refusal_names_the_command_the_caller_and_the_limit() -> None:
-    """So that a person who reads it for the first time knows who called what too often."""
+    """So that a user who reads it for the first time knows who called what too often."""
     calls = Calls(rate=RateLimit(2, per_s=60))
     await calls.run("w-1")
     await calls.run("w-1")

@@ -108,7 +108,7 @@ def test_a_session_thinks_for_two_minutes_at_most() -> None:
 
 
 def test_a_question_lasts_until_its_answer() -> None:
-    """A session waits for an answer until a person has answered."""
+    """A session waits for an answer until a user has answered."""
     found = session(event(9, "approval.requested", "claude-1"), event(6, "approval.answered", "claude-1", "me"))
 
     assert states(found) == [("asking", 540, 350)]

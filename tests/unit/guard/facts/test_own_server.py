@@ -146,7 +146,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
         typed = f"{group} {typed}"
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
-    ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a person
+    ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a human
     assert called == ("deny" if command.needs_person else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"

@@ -19,7 +19,7 @@ def agent(
 
 
 def attention(*, failed: int = 0, halted: tuple[str, ...] = (), agents: tuple[AgentRow, ...] = ()) -> Attention:
-    """Return what needs a person."""
+    """Return what needs a user."""
     tasks = [FailedTask("shop", f"t-{n}", "Deploy", "", "", 1, 1, 0, dead_letter=False, epoch=1) for n in range(failed)]
     return Attention(
         [HaltInfo(name, "", 0) for name in halted], [], Problems(tasks, [], [], [], [], "", []), list(agents)

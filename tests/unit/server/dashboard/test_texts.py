@@ -12,7 +12,7 @@ from claudebench.server.dashboard.rendering import format_command
 
 
 def test_a_denied_call_has_its_reason() -> None:
-    """A person sees in the list of events why a call was denied."""
+    """A user sees in the list of events why a call was denied."""
     call = HookDecided(
         tool="Bash",
         decision="deny",

@@ -54,7 +54,7 @@ class Installation:
 
     @cached_property
     def url(self) -> str:
-        """The requested URL, or that of the user's own server."""
+        """The requested URL, or the URL of the user's own server."""
         return self.requested_url or find_own_server()
 
     def client_command(self, command: str) -> str:

@@ -4,7 +4,7 @@
 -- uses  clock event position loss
 -- KEYS  meta writers numbers ev evmeta
 -- ARGV  given_ms actor meta writer server run runs servers position number skip wait_ms is_doubted promotion
--- `run` is the run_id of this store process. `runs` has those of all primaries, and `servers` the names of all running
+-- `run` is the run_id of this store process. `runs` has all primaries' ids, and `servers` the names of all running
 -- servers, or is '' while they are unknown. Counters are raised unless it is certain that nothing was lost. Another
 -- writer has `wait_ms` to confirm its position. `promotion` is '' unless this process was a replica. Safe to repeat.
 -- Returns {position of the log after a report or '', last number, 1 if a later call has to settle a writer}.

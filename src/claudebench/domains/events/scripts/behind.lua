@@ -4,7 +4,7 @@
 -- KEYS  ev evmeta groups group audit
 -- ARGV  position has_record
 -- Returns {newest position of the log or '', kind, name, ...}. `position` is '' for the newest one. The kind is
--- `record`, `audit` or `consumer`, and the name that of the consumer group. The record also writes the audit. It
+-- `record`, `audit` or `consumer`, and the name identifies the consumer group. The record also writes the audit. It
 -- reports its position for the first time after it has written events of the workspace, so with `has_record` ('1') a
 -- missing report counts as behind.
 local RECORD = 'record'

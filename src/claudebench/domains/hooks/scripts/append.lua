@@ -5,7 +5,7 @@
 -- ARGV  given_ms actor meta type subject payload
 -- A reply has at most about MESSAGE_BYTES; the next hook returns the other messages. A message about a task is also a
 -- comment, and returns with the task after a compaction. Any other becomes part of the session's memory. The first can
--- be those of the server, about files that are free now and answers of the user. Returns {position, message, ...}.
+-- be the server's messages, about files that are free now and answers of the user. Returns {position, message, ...}.
 local MESSAGE_BYTES = 6000
 local reply = {emit(type, subject, payload)}
 local bytes = 0

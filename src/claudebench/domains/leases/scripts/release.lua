@@ -1,4 +1,4 @@
--- release: ends leases of files, also those of other sessions.
+-- release: ends leases of files, also other sessions' leases.
 --
 -- flags  allow-oom
 -- uses  path_leases event

@@ -6,7 +6,7 @@
 -- ARGV  given_ms actor meta step turn background
 -- `step` is `begin`, `background` (a command outlives its call), `stop`, `abort` or `subagent_end`. `turn` is the
 -- id of the turn, or ''. `background` is the number of running commands and subagents, or '' if the agent does not
--- report it. Returns {position, 1 if the session is idle, deadlock}. `deadlock` is that of find_deadlock if the session
+-- report it. Returns {position, 1 if the session is idle, deadlock}. `deadlock` comes from find_deadlock if the session
 -- has to hand over a file before it stops, which is returned once in a turn; else it is empty.
 local FORMER_BYTES = 400
 local SUBAGENTS_CHECKED = 20

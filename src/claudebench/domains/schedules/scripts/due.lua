@@ -4,7 +4,7 @@
 -- KEYS  schedules schedule meta
 -- ARGV  given_ms
 -- Returns {now_ms, time of the last change of a schedule, time of the next run or -1, name, problem, ...}; the next run
--- is that of any schedule, due or not. There are at most 1,000 schedules.
+-- is taken from any schedule, due or not. There are at most 1,000 schedules.
 local lowest_score = redis.call('ZRANGE', k_schedules, 0, 0, 'WITHSCORES')[2] -- 'inf' for a paused schedule
 local next_ms = -1
 if lowest_score and lowest_score ~= 'inf' then next_ms = tonumber(lowest_score) end

@@ -3,7 +3,7 @@
 -- uses  clock schedule refuse
 -- KEYS  schedules schedule schedulehistory
 -- ARGV  given_ms name
--- Returns {now_ms, task, {field, ...}, {JSON, ...}}; the fields are those of schedule_row, the newest entry comes
+-- Returns {now_ms, task, {field, ...}, {JSON, ...}}; the fields are defined by schedule_row, the newest entry comes
 -- first.
 local next_ms = redis.call('ZSCORE', k_schedules, name)
 if not next_ms then return refuse(NOT_FOUND, 'there is no schedule ' .. name, 'name', name) end

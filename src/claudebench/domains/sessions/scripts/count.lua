@@ -1,4 +1,4 @@
--- count: counts the agent sessions of a workspace by state, the questions that wait for a person, and leased files.
+-- count: counts the agent sessions of a workspace by state, the questions that wait for a user, and leased files.
 --
 -- uses  clock
 -- KEYS  alive session questions question leases

@@ -6,7 +6,7 @@
 -- ARGV  given_ms actor meta id former parent agent doc details process started_by timeout_ms is_late is_person number
 -- `id` is the one that the agent gave, `parent` the instance of a subagent's session. If there is a session `former`,
 -- it gets the new id. A late request, which is a remainder of earlier work, registers nothing. `started_by` is the
--- session that has started the process, or ''. The name of a person has no number, unless it is taken.
+-- session that has started the process, or ''. A user's name has no number, unless it is taken.
 -- Returns {position, instance}; the position is '' if nothing was registered, the instance '' if there is none.
 
 -- Deletes what is stored about agent sessions that ended long ago.

@@ -1,9 +1,9 @@
--- processes: stores or deletes the process of a session, or returns those of all sessions on a host.
+-- processes: stores or deletes the process of a session, or returns the processes of all sessions on a host.
 --
 -- flags  allow-oom
 -- KEYS  processes
 -- ARGV  host session value is_deleted
--- A process is only deleted if it is still that of the session.
+-- A process is only deleted if it is still the session's process.
 -- Returns {session, value, ...} for an empty `session`, else nothing.
 local PROCESSES_MAX = 1000
 if session == '' then return redis.call('HGETALL', k_processes(host)) end

@@ -16,7 +16,7 @@ end
 for _, t in ipairs(tasks) do
   held[#held + 1] = t.n
   for _, value in ipairs(stored(t.n)) do held[#held + 1] = value end
-  held[#held + 1] = t.options.is_asking and {} or comments_for(t.n, instance) -- its person reads a question first
+  held[#held + 1] = t.options.is_asking and {} or comments_for(t.n, instance) -- its user reads a question first
 end
 local free = tonumber(redis.call('HGET', k_sigs, own_sig(instance)) or 0)
 return {free, held, redis.call('LRANGE', k_memory(instance), 0, -1)}

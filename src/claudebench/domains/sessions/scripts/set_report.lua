@@ -14,7 +14,7 @@ if session ~= '' then
 end
 local t = running_task(n, epoch)
 if not t then return refuse(STALE, 'the task t-' .. n .. ' has ended or was taken from your worker; stop now') end
-if member_of(t.owner) ~= member then return refuse(UNAUTHORIZED, 'a worker of another person has t-' .. n) end
+if member_of(t.owner) ~= member then return refuse(UNAUTHORIZED, 'a worker of another user has t-' .. n) end
 local refusal = outcome == 'split' and refuse_split(t)
 if refusal then return refusal end
 set_fact(t, 'report', report)

@@ -5,7 +5,7 @@
 -- uses  session path_leases clock event
 -- KEYS  session task
 -- ARGV  given_ms actor meta prompt is_halted
--- Returns {position, state, reason}. The states are those of `hook.idle`, and the reason is a JSON string.
+-- Returns {position, state, reason}. The states are the same as in `hook.idle`, and the reason is a JSON string.
 local OFFERED_MS = 300000
 local limits = capabilities(actor)
 local file_in_ms = free_in_ms(actor)

@@ -8,7 +8,7 @@
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
 -- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member, text,
--- question (JSON)}; those of the oldest tasks come first.
+-- question (JSON)}; the questions of the oldest tasks come first.
 local FAILED_MS = 86400000
 local SCANNED_MAX = 200
 local TEXT_BYTES = 1000

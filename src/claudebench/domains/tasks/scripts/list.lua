@@ -5,7 +5,7 @@
 -- ARGV  query
 -- `query` is a `TaskListQuery` (MessagePack).
 -- Returns {total, exact, more, score, n, doc, row, result, error, text, metadata, progress, open dependencies, ...}:
--- `score` and the first `n` are those of the last entry that was read. It reads at most READS_MAX entries, so a
+-- `score` and the first `n` are taken from the last entry that was read. It reads at most READS_MAX entries, so a
 -- filtered page can be short.
 
 -- A page is a merge of several sorted sets, by score and then by member. A source is a reader of one of them: `first`

@@ -3,7 +3,7 @@
 -- flags  allow-oom
 -- uses  presence sweep transitions ownership refuse event
 -- ARGV  given_ms actor meta n instance epoch lease_ms
--- Returns {position, n, doc, row, result, error, text, metadata}; the position is that of the newest event.
+-- Returns {position, n, doc, row, result, error, text, metadata}; the position is the newest event's.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 local refusal = not_holder(t, instance, epoch)

@@ -4,7 +4,7 @@
 -- uses  presence sweep transitions ownership new_task refuse event
 -- KEYS  task waits
 -- ARGV  given_ms actor meta n instance epoch tasks places queue_max aging_setting
--- `tasks` and `places` are those of new_tasks (MessagePack).
+-- `tasks` and `places` are passed to new_tasks (MessagePack).
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 local parts = cmsgpack.unpack(tasks)

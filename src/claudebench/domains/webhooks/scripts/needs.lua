@@ -1,4 +1,4 @@
--- needs: returns the questions that wait for a user: those about tool calls, and those of tasks.
+-- needs: returns the questions that wait for a user: those about tool calls, and those about tasks.
 --
 -- uses  task
 -- KEYS  questions question asking task

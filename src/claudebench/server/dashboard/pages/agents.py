@@ -35,7 +35,7 @@ DENIED_MAX = 8
 
 NOTES_MAX = 10
 NOTE_ICONS = {"task": "completed", "written": "ok", "received": "right"}
-"""Kinds of memory entries: results of tasks, own texts, and those of others."""
+"""Kinds of memory entries: results of tasks, own texts, and others' texts."""
 CALLS_MAX = 12
 INPUT_CHARACTERS = 200
 DECISIONS = {"allow": ("ok", "quiet"), "deny": ("failed", "is-danger"), "ask": ("ask", "is-accent")}

@@ -309,7 +309,7 @@ async def _search(
 
 
 async def _older_url(page: PageRequest, workspaces: list[str], log: LogRows) -> str:
-    """Return the URL of the events before those of a page, or '' if there are none.
+    """Return the URL of the events before a page's events, or '' if there are none.
 
     After the oldest event of the log, the SQL record continues with those that were trimmed.
     """

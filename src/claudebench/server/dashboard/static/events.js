@@ -44,7 +44,7 @@ function showButton() {
 
 const findNew = () => [...newest.children].filter((row) => !document.getElementById(row.id));
 
-// Whether these are all events after those in the table: not only the newest of them, and not those of another search.
+// Whether these are all events after those in the table: not only the newest of them, and not the results of another search.
 const continuesTable = () => "newer" in newest.dataset && "complete" in newest.dataset;
 
 function showNewest() {

@@ -99,7 +99,7 @@ function changeAttributes(from, to) {
   }
 }
 
-// Makes the children of `from` equal to those of `to`. The cursor `next` walks through the old children, and removes
+// Makes the children of `from` equal to the children of `to`. The cursor `next` walks through the old children, and removes
 // those that are no longer needed. Each wanted node is then updated in place, moved here by its id, or created.
 function changeChildren(from, to) {
   const known = new Map([...from.children].filter(idOf).map((child) => [idOf(child), child]));

@@ -7,7 +7,7 @@ import { refresh } from "./live.js";
 const bar = document.getElementById("selection");
 const errors = bar.querySelector("[role=status]");
 
-// Returns the checked boxes. With a button, only those of the tasks to which its command applies.
+// Returns the checked boxes. With a button, only the boxes of the tasks to which its command applies.
 function selected(button) {
   const boxes = [...document.querySelectorAll("main td input:checked")];
   return button ? boxes.filter((box) => button.dataset.for.split(" ").includes(box.dataset.state)) : boxes;

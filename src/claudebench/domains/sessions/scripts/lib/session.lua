@@ -54,7 +54,7 @@ local function set_work(i, ...)
   redis.call('PEXPIRE', k_work(i), WORK_KEPT_MS)
 end
 
--- Defines comments_for(n, i) -> the comments on a task, without those of guests other than the person of i.
+-- Defines comments_for(n, i) -> the comments on a task, without the comments of guests other than i's member.
 local function comments_for(n, i)
   local comments = {}
   local reader = person(member_of(i))
@@ -113,7 +113,7 @@ end
 -- What an agent session does now.
 -- Defines session_row(i) -> {i, details, process, state, activity, since, seen, calling, ended, plan, awaited, n, text,
 -- deadlock}. Missing values are ''. `seen` is the ms of its last hook, `calling` is 1 if a tool call ran then,
--- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is that of
+-- `awaited` is a file that another session has. The text of its task n can be cut off. `deadlock` is the result of
 -- find_deadlock if i has to hand over a file, else empty. The task can be that for which a worker runs the session.
 local function session_row(i)
   local incarnation, offline_ms, plan = unpack(redis.call('HMGET', k_inst(i), 'incarnation', 'offline', 'plan'))
