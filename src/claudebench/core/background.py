@@ -51,6 +51,7 @@ class Background:
         await self._running.aclose()
 
     async def _keep_running(self, name: str, loop: Loop) -> None:
+        """Run a loop until it returns. After an error, log it and restart the loop with backoff."""
         backoff = ExponentialBackoff(RESTART_FIRST_S, RESTART_MAX_S, self._draw)
         while True:
             began_s = monotonic()
@@ -73,7 +74,10 @@ async def _stop(task: asyncio.Task[None]) -> None:
 
 
 async def every(seconds: float, step: Callable[[], Awaitable[object]], sleep: Sleep = asyncio.sleep) -> None:
-    """Run `step` until cancelled, with a pause after each run. An error of the store skips the run."""
+    """Run `step` until cancelled, with a pause after each run. A `ClaudeBenchError` ends only the current run.
+
+    With `IdleState.sleep` as `sleep`, the pause is longer than `seconds` while the server is idle.
+    """
     while True:
         with suppress(ClaudeBenchError):
             await step()

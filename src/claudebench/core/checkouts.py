@@ -40,7 +40,7 @@ class FileLocation(NamedTuple):
 
     @classmethod
     def from_key(cls, key: bytes) -> FileLocation:
-        """Return the location of a file in the store."""
+        """Parse a location from its `key`, the form in which the store keeps it."""
         return cls(*key.decode().split("\0"))
 
     @property
@@ -56,8 +56,8 @@ class FileLocation(NamedTuple):
 
     @property
     def workplace(self) -> tuple[str, str]:
-        """The repository and the checkout in which an agent works here. Outside a repository, it is this directory."""
-        is_outside_repository = self.checkout.endswith(":")
+        """The repository and the checkout of this directory. Outside a repository, the directory stands for both."""
+        is_outside_repository = self.checkout.endswith(":")  # only `HOST:`, without a top directory
         if is_outside_repository:
             return self.absolute, self.absolute
         return self.repository, self.checkout
@@ -127,6 +127,7 @@ class CheckoutFinder:
         return {path: self._locate(path) for path in directories}
 
     def _locate(self, directory: str) -> FileLocation:
+        """Find a directory's location on disk, and remember whether that disk ignores case. Runs in a thread."""
         real = stored_path(directory.replace("\0", ""))
         if ignores_case(real):
             self._caseless.add(directory)
@@ -175,6 +176,7 @@ def _readable(path: str) -> str:
 
 @lru_cache(maxsize=1_000)
 def _is_remote(address: str) -> bool:
+    """Return whether a caller's address (`Caller.host`) belongs to another machine."""
     try:
         return not ip_address(address).is_loopback
     except ValueError:  # the machine of a member, or a Unix socket, which has no address

@@ -151,6 +151,7 @@ def _add_consensus(server: Services) -> LeaderElection:
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create the core's services. The consensus services are added to `server` directly; the others are returned."""
     connection = server.connection
     given_ms = server.given_ms
     timeouts = server.settings.timeouts
@@ -168,8 +169,8 @@ def _services(server: Services) -> Iterable[object]:
     )
     tailer = Tailer(log, server.blocking)
     election = _add_consensus(server)
-    running = Servers(connection, pubsub, server.process)
-    halted = Halts(connection, running, log, given_ms, timeouts)
+    running_servers = Servers(connection, pubsub, server.process)
+    agent_halts = Halts(connection, running_servers, log, given_ms, timeouts)
     return (
         workspace_names,
         Lookup(connection, given_ms),
@@ -184,9 +185,9 @@ def _services(server: Services) -> Iterable[object]:
         components,
         leases,
         Leadership(election, server.process),
-        running,
-        halted,
-        Members(connection, running, halted),
+        running_servers,
+        agent_halts,
+        Members(connection, running_servers, agent_halts),
         switchover,
         CircuitStore(connection, given_ms),
         ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace, timeouts),

@@ -44,8 +44,8 @@ class ThreadedFunction:
         self._name = name  # of the threads
         self._queue: SimpleQueue[_ThreadCall] = SimpleQueue()
         self._threads = 0
-        self._pending = 0
-        self._hung = 0
+        self._pending = 0  # calls that are queued or running
+        self._hung = 0  # threads that still run a cancelled call
 
     async def call(self, *arguments: Any) -> Any:
         """Call the function in a thread and return its result.
@@ -73,6 +73,7 @@ class ThreadedFunction:
         return result
 
     def _run(self) -> None:
+        """In a thread: run queued calls forever, skip cancelled ones, and pass each outcome to its event loop."""
         while True:
             call = self._queue.get()
             result: Any = None
@@ -87,6 +88,7 @@ class ThreadedFunction:
                 call.loop.call_soon_threadsafe(self._finish, call, result, error)
 
     def _finish(self, call: _ThreadCall, result: Any, error: BaseException | None) -> None:
+        """In the event loop: stop counting an ended call, and pass its outcome to the caller if that still waits."""
         self._pending -= 1
         if call.is_abandoned:
             self._hung -= 1

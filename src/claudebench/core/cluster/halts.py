@@ -2,7 +2,7 @@
 
 A halt applies to one workspace or to all. An operator's halt stops every agent there, a member's only their own.
 Each server has the halts and the budgets in memory, so a tool call needs no request to the store while there are none.
-All running servers confirm a change; one that missed it reads the halts a second later.
+All running servers confirm a change. A server that missed the message finds the change by polling.
 
 A halt can concern many workspaces, and the log of each one is in another slot of a Redis Cluster. So the script that
 changes the halts stores the event beside them. Afterwards any server appends it to the logs, also if the one that
@@ -67,7 +67,7 @@ class HaltEvent(msgspec.Struct):
 async def append_to_logs(log: EventLog, stored: bytes, given_ms: str) -> None:
     """Append a stored event to the logs that do not have it yet."""
     event = msgspec.json.decode(stored, type=HaltEvent)
-    attempt = (event.id, 1)
+    attempt = (event.id, 1)  # also passed as the previous attempt, so that a log that has the event skips it
     origins = [Origin(workspace, event.actor, event.meta.encode(), given_ms) for workspace in event.workspaces]
     payload = event.payload.encode()
     appends = [log.append_once(origin, event.type, event.subject, payload, attempt, attempt) for origin in origins]
@@ -102,7 +102,10 @@ class Halt:
 
 
 class BudgetUse(msgspec.Struct, rename="camel"):
-    """The budget of `day` or of a task, set to `amount`. `used` and `limit` are tokens or millionths of a dollar."""
+    """The use of a daily budget (its `id` is `day`) or of a task's budget.
+
+    `amount` is the configured budget as text. `used` and `limit` are tokens or millionths of a dollar.
+    """
 
     workspace: str
     id: str
@@ -123,7 +126,7 @@ class BudgetCheck(msgspec.Struct, omit_defaults=True):
 
 @dataclass(slots=True)
 class Halts:
-    """The halts that this server has read last."""
+    """This server's copy of the halts and budgets, with the methods that begin and end a halt."""
 
     connection: Connection
     servers: Servers
@@ -135,9 +138,9 @@ class Halts:
     _by_scope: dict[tuple[str, str], Halt] = field(default_factory=dict)  # by member and workspace
     _unwritten: list[bytes] = field(default_factory=list)  # events that the logs may lack
     _next_change: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
-    _denials: Counter[str] = field(default_factory=Counter)
+    _denials: Counter[str] = field(default_factory=Counter)  # by session, since a halt last began or ended
     _stopped: set[tuple[str, str, int]] = field(default_factory=set)  # tasks whose agent was denied its last call
-    _file: Path | None = None
+    _file: Path | None = None  # a copy of the halts on disk; see `start`
     _stored: dict[str, str] = field(default_factory=dict)  # the halts in the store's format
     _saved: dict[str, str] | None = None  # the value of `_stored` when `_file` was last written
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -222,6 +225,7 @@ class Halts:
         await self.refresh()
 
     async def refresh(self) -> None:
+        """Read the halts and budgets from the store into this server's copy."""
         await self._run("read")
 
     async def follow(self) -> None:
@@ -249,6 +253,7 @@ class Halts:
         return unconfirmed
 
     async def _confirm(self, _: bytes) -> bytes:
+        """Handle a server's report of a change: read the halts again. The empty reply is the confirmation."""
         await self.refresh()
         return b""
 

@@ -104,7 +104,7 @@ class Leadership:
     server: str
     clock: Callable[[], float] = monotonic
     leases: dict[str, RoleLease] = field(default_factory=dict)
-    _next_call_s: dict[str, float] = field(default_factory=dict)
+    _next_call_s: dict[str, float] = field(default_factory=dict)  # by workspace: when `lead` next calls the store
 
     async def lead(self, workspace: str) -> RoleLease | None:
         """Return the lease if this server is, or now becomes, the leader; else None.

@@ -1,6 +1,6 @@
 """The people who share this server with its owner. The store has the hashes of their tokens, and each server a copy.
 
-All running servers confirm a change, as for halts. One that missed it reads the members a second later.
+All running servers confirm a change, as for halts. A server that missed the message finds the change by polling.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _decode = msgspec.json.Decoder(StoredMember).decode
 
 @dataclass(slots=True)
 class Members:
-    """The members that this server has read last. `own_machine` is '' while there are none.
+    """This server's copy of the members. `own_machine` is this machine's name, or '' while there are no members.
 
     `hosts` has the host names of their URLs. The hosts of removed members stay, so that their requests still reach the
     token check, which reports the removal.
@@ -111,7 +111,8 @@ class Members:
         last_read = self._stored.get(member.name, b"")
         await self._run(step, member.name, msgspec.json.encode(member), last_read, event.encode())
         unconfirmed = await self.servers.confirm(TOPIC)
-        with suppress(ClaudeBenchError):  # any server writes the event later
+        # The event is stored with the events of halts, so `poll` appends it. If that fails, any server does so later.
+        with suppress(ClaudeBenchError):
             await self.halts.poll()
         return unconfirmed
 
@@ -125,9 +126,11 @@ class Members:
         await every(READ_EVERY_S, self.refresh, self.connection.idle.sleep)
 
     async def refresh(self) -> None:
+        """Read the members from the store into this server's copy."""
         await self._run("read", "", b"", b"", b"")
 
     async def _confirm(self, _: bytes) -> bytes:
+        """Handle a server's report of a change: read the members again. The empty reply is the confirmation."""
         await self.refresh()
         return b""
 

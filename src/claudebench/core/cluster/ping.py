@@ -56,6 +56,7 @@ class PingConnection:
         self._streams = None
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Open a connection to the server, and prepare the request that each ping sends."""
         url = urlsplit(self._url)
         # The response to HEAD has no body; a header names the server.
         self._request = f"HEAD {url.path.rstrip('/')}{PING_PATH} HTTP/1.1\r\nHost: {url.netloc}\r\n\r\n".encode()

@@ -1,7 +1,7 @@
 """The running servers of one store, and requests to all of them.
 
-Each server renews its entry in the store every second; an entry without renewal expires after `LEASE_MS`. That time
-begins when a second server starts, so a server that is alone writes nothing and can become idle.
+While several servers run, each renews its entry in the store every second, and an entry without renewal expires after
+`LEASE_MS`. The entry of a server that is alone does not expire, so that server writes nothing and can become idle.
 
 Requests and replies travel over Pub/Sub, so they can get lost: `request` returns the replies that arrived in time. A
 server whose reply is missing can be dead, slow or cut off. A server with several processes has one entry, which its
@@ -174,7 +174,9 @@ class Servers:
         was_unlisted = bool(self.known) and self.name not in self.processes
         has_peers = max(len(self.known), len(infos)) > 1
         if has_peers and (has_expired or was_unlisted):
-            self.connection.witness.check_again()  # the others may have taken this server off the lists of writers
+            # The others may have taken this server for dead, and removed it from the workspaces' lists of writers,
+            # which the detection of lost writes relies on (`rollback/witness.py`).
+            self.connection.witness.check_again()
         self.known = {info.name: info for info in infos}
         self.read_at_s = began_s
 
@@ -221,6 +223,7 @@ class Servers:
                 await self.connection.run(LEAVE, NO_WORKSPACE, self.name)
 
     def _on_request(self, message: bytes) -> None:
+        """Answer a published request in a background task, if it is for this server and its topic has a handler."""
         request = _decode_request(message)
         topic = request.topic.removeprefix(server_of(self.name))  # with another server's prefix, no handler matches
         if handler := self._handlers.get(topic):
@@ -229,6 +232,7 @@ class Servers:
             task.add_done_callback(self._tasks.discard)
 
     async def _answer(self, request: ServerRequest, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
+        """Run a request's handler, and publish the result if the sender expects a reply."""
         try:
             data = await handler(request.data)
             if request.number:
@@ -240,6 +244,7 @@ class Servers:
             _log_failed("a request of another server failed", topic=request.topic, exc_info=True)
 
     def _on_reply(self, message: bytes) -> None:
+        """Record a process's reply, and wake the waiting `request` once all expected processes have replied."""
         reply = _decode_reply(message)
         if pending := self._pending.get(reply.number):
             pending.received[reply.sender] = reply.data

@@ -210,6 +210,7 @@ class ConsumerPool(Generic[AnyConsumer]):
             await self._join_feed(self.tailer)
 
     async def _join_feed(self, tailer: Tailer) -> None:
+        """Make the tailer wake the consumers for the subscribed event types. If it does already, update the types."""
         if self._listener:
             self._listener.set_filter(self.scope.type_filter)
         else:
@@ -221,6 +222,7 @@ class ConsumerPool(Generic[AnyConsumer]):
             consumer.wake()
 
     async def _run_consumer(self, consumer: Consumer, group: str) -> None:
+        """Run a consumer until cancelled. After an error, log it and restart the consumer after a delay."""
         while True:
             try:
                 await consumer.run()

@@ -40,6 +40,7 @@ class OrderedConsumer(Consumer):
         self._push_timeouts: tuple[str, int] = ("", 0)  # the last event whose push timed out, and how often
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
+        """Stand for election as the workspace's leader, then take or renew all of the group's partitions, or none."""
         config = self._config
         await self._leadership.lead(config.workspace)
         arguments = (config.workspace, config.name, self._holder, config.lease_ms, config.epoch)
@@ -76,7 +77,7 @@ class OrderedConsumer(Consumer):
         self._pass_turn()
 
     async def _try_dead_letter(self, event: Event, lease: PartitionLease, error: PushTimedOut) -> bool:
-        """Dead-letter an event whose push has timed out more often than it may be retried."""
+        """Count a timed-out push. If the event has no retries left, dead-letter it and return True."""
         event_id, count = self._push_timeouts
         count = count + 1 if event_id == event.id else 1
         self._push_timeouts = (event.id, count)
@@ -141,6 +142,7 @@ class CentralizedEventBus:
             deliverer.stop_retrying()
 
     def _find_deliverer(self, group: str) -> EventDeliverer | None:
+        """Return a group's deliverer. If this process does not serve the group, drop its deliverer and return None."""
         for subscription in self._scope.subscriptions():
             if subscription.group == group:
                 return self._deliverer_for(subscription)
@@ -156,6 +158,7 @@ class CentralizedEventBus:
         return deliverer
 
     def _make_consumer(self, subscription: Subscription) -> OrderedConsumer:
+        """Create a group's notifier: a consumer whose handler pushes each event to one of the processes."""
         dependencies = self._dependencies
         config = replace(
             dependencies.make_consumer_config(self._scope, subscription, self._push_peer.push),

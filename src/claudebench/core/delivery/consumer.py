@@ -67,7 +67,7 @@ class HeldPartition:
     busy_with: str = ""  # the position of the event that is being handled
     is_revoked: bool = False  # the partition is being released, so no further event starts
     is_live: bool = False
-    may_have_retries: bool = False
+    may_have_retries: bool = False  # the store may have dead letters that the operator wants delivered again
     work: asyncio.Event = field(default_factory=asyncio.Event)  # wakes an idle worker
     turn: asyncio.Event = field(default_factory=asyncio.Event)  # wakes a worker that waits for other partitions
     renewed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -139,7 +139,7 @@ class Consumer:
 
     def __init__(self, log: EventLog, cursors: Cursors, holder: str, config: ConsumerConfig) -> None:
         self.held: dict[int, HeldPartition] = {}
-        self.assigned = asyncio.Event()
+        self.assigned = asyncio.Event()  # set once the store has answered a request for partitions
         self.grace_s = config.grace_s
         self._log = log
         self._cursors = cursors
@@ -147,8 +147,8 @@ class Consumer:
         self._config = config
         self._lease_s = config.lease_ms / 1000
         self._woken = asyncio.Event()
-        self._was_woken = False
-        self._moved = asyncio.Event()  # set when there is a new position to commit
+        self._was_woken = False  # the current read follows a call of `wake`, and is not a routine poll
+        self._commit_wanted = asyncio.Event()  # set when there is a new position to commit
         self._releases: set[asyncio.Task[None]] = set()
         self._cancelled_workers: dict[int, asyncio.Task[None]] = {}  # by partition
 
@@ -270,6 +270,7 @@ class Consumer:
             self._schedule_release(partition)
 
     def _start_partition(self, cursor: Cursor, until_s: float) -> None:
+        """Add a newly assigned partition to `held`, and start its worker. Its lease ends at `until_s`."""
         partition = HeldPartition(cursor, until_s, seen=cursor.position, committed=cursor.position)
         previous_worker = self._cancelled_workers.pop(cursor.partition, None)
         partition.worker = asyncio.create_task(
@@ -289,6 +290,8 @@ class Consumer:
             self._cancelled_workers[partition.cursor.partition] = partition.worker
 
     def _schedule_release(self, partition: HeldPartition) -> None:
+        """Give up a partition: start no further event, and release it in the background after the current one."""
+
         async def release() -> None:
             await self._release_when_idle(partition)
             self._lose(partition)
@@ -305,6 +308,7 @@ class Consumer:
             await self._release(partition)
 
     async def _release(self, partition: HeldPartition) -> None:
+        """Free a partition in the store, with the position after which its next holder continues."""
         lease = self._lease_at(partition, self._release_position(partition))
         await self._cursors.release(self._config.workspace, lease)
 
@@ -315,6 +319,7 @@ class Consumer:
     # -- reading
 
     async def _read_loop(self) -> None:
+        """Read pages of the log into the partitions' queues. With nothing to read, wait for `wake` or the next poll."""
         while True:
             self._was_woken = self._woken.is_set()
             self._woken.clear()
@@ -362,6 +367,7 @@ class Consumer:
         )
 
     async def _record_gap(self, partition: HeldPartition, to: str) -> None:
+        """Record that the log was trimmed up to `to` before this partition had read that far."""
         config = self._config
         number = partition.cursor.partition
         await self._cursors.record_gap(config.workspace, config.name, number, partition.seen, to)
@@ -419,13 +425,14 @@ class Consumer:
             await self._handle(event, partition, self._lease_at(partition, event.id))
             partition.handled = event.id
             if self._config.commits_at_once:
-                self._moved.set()
+                self._commit_wanted.set()
 
     def _is_turn(self, partition: HeldPartition) -> bool:  # noqa: ARG002 - used by subclasses
         """Return whether the first waiting event may start. A subclass that returns False must set `turn` later."""
         return True
 
     async def _wait_for_lease(self, partition: HeldPartition) -> None:
+        """If the partition's lease has expired by this process's clock, wait until it is renewed."""
         while monotonic() >= partition.until_s:
             await partition.renewed.wait()
 
@@ -448,6 +455,7 @@ class Consumer:
         await self._commit_retry(lease)
 
     async def _commit_retry(self, lease: PartitionLease) -> None:
+        """Mark the retry of a dead letter as handled. Wait for an unavailable store, but raise `Stale`."""
         while True:
             try:
                 await self._cursors.commit(self._config.workspace, lease, self._config.lease_ms)
@@ -480,9 +488,10 @@ class Consumer:
     # -- committing
 
     async def _commit_loop(self) -> None:
+        """Commit the positions of newly handled events in batches, at most once every `COMMIT_EVERY_S`."""
         while True:
-            await self._moved.wait()
-            self._moved.clear()
+            await self._commit_wanted.wait()
+            self._commit_wanted.clear()
             uncommitted = {
                 partition: partition.handled
                 for partition in self.held.values()
@@ -492,7 +501,10 @@ class Consumer:
             await asyncio.sleep(COMMIT_EVERY_S)
 
     async def _commit(self, positions: dict[HeldPartition, str]) -> None:
-        """Commit the positions in one call. If the store is unavailable, the next commit includes them."""
+        """Commit the positions and renew their leases in one call. Stop the partitions that another process has taken.
+
+        If the store is unavailable, the next commit includes the positions.
+        """
         if not positions:
             return
         requested_s = monotonic()

@@ -168,6 +168,7 @@ class DeadLetters:
         return _decode_batch_result(await self.connection.change(DROP, origin, group, id_, upto_ms or ""))
 
     async def next_retry(self, workspace: str, group: str, partition: int) -> PendingRetry | None:
+        """Return the next retry that waits in a partition, or None. It stays queued until its position is committed."""
         reply = await self.connection.run(NEXT, workspace, group, partition)
         if not reply:
             return None

@@ -49,7 +49,7 @@ class LiveConsumer(Consumer):
     ) -> None:
         super().__init__(log, cursors, holder, config)
         self._losses = losses
-        self._bytes = 0
+        self._queued_bytes = 0
         self._last_received = BEGINNING
         self._early: defaultdict[int, deque[Event]] = defaultdict(deque)  # received while the log is still being read
 
@@ -65,15 +65,16 @@ class LiveConsumer(Consumer):
         if not partition or partition.is_revoked or parse_position(event.id) <= parse_position(partition.seen):
             return
         queue = partition.waiting if partition.is_live else self._early[partition.cursor.partition]
-        if len(queue) >= WAITING_MAX or self._bytes >= BYTES_MAX:
+        if len(queue) >= WAITING_MAX or self._queued_bytes >= BYTES_MAX:
             self._losses.dropped += 1
             _log_dropped("a published event was lost, because the queue of its consumer is full", group=config.name)
             return
         queue.append(event)
-        self._bytes += _weight(event)
+        self._queued_bytes += _weight(event)
         partition.work.set()
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
+        """Renew and take partitions for at-most-once delivery, which skips the events that a dead holder missed."""
         config = self._config
         arguments = (config.workspace, config.name, self._holder, config.lease_ms, config.epoch)
         return await self._cursors.take(*arguments, fences=fences, live=True)
@@ -96,27 +97,29 @@ class LiveConsumer(Consumer):
 
     async def _handle(self, event: Event, partition: HeldPartition, lease: PartitionLease) -> None:
         await super()._handle(event, partition, lease)
-        self._bytes -= _weight(event)
+        self._queued_bytes -= _weight(event)
 
     async def _commit_idle(self) -> None:
-        # Lost partitions leave `_bytes` too high, so it is computed again here.
+        """Commit idle partitions. First drop the early events of lost partitions, and recount the queued bytes."""
         self._early = defaultdict(
             deque, {number: queue for number, queue in self._early.items() if number in self.held}
         )
         queues = (*(partition.waiting for partition in self.held.values()), *self._early.values())
-        self._bytes = sum(_weight(event) for queue in queues for event in queue)
+        self._queued_bytes = sum(_weight(event) for queue in queues for event in queue)
         await super()._commit_idle()
 
     def _release_position(self, partition: HeldPartition) -> str:
         return partition.busy_with or partition.handled  # at most once: an interrupted event is not delivered again
 
     def _commit_position(self, partition: HeldPartition) -> str:
+        """Return the position to commit. A live partition first advances `seen` to the last published event."""
         if partition.is_live:
             partition.seen = max(partition.seen, self._last_received, key=parse_position)
         return super()._commit_position(partition)
 
 
 def _weight(event: Event) -> int:
+    """Return an event's approximate memory use in bytes."""
     return len(event.payload) + OVERHEAD
 
 
@@ -169,6 +172,7 @@ class DistributedEventBus:
         self._dependencies.losses.interruptions += 1
 
     def _make_consumer(self, subscription: Subscription) -> LiveConsumer:
+        """Create a consumer that attempts each event once, and commits only when it renews its leases."""
         dependencies = self._dependencies
         workspace = self._scope.workspace
         deliverer = dependencies.make_deliverer(replace(subscription, retries=0), workspace, self.pattern)

@@ -87,6 +87,7 @@ class DeliveryPause:
         await self._run("resume", "skip" if skip_backlog else "")
 
     async def _run(self, step: str, text: str = "") -> None:
+        """Run a step of the script `pause`, and update `state` from the reply."""
         reason, *times = await self.connection.run(PAUSE, NO_WORKSPACE, self.given_ms(), step, text)
         self.state = PauseState(reason.decode(), *times)
 

@@ -70,6 +70,8 @@ _message = msgspec.json.Decoder(PushRequest | PushHeartbeat | PushReply)
 
 @dataclass(slots=True)
 class _PendingPush:
+    """A push that waits for its reply. `last_seen_s` is when it was sent, or when its last heartbeat arrived."""
+
     outcome: asyncio.Future[PushOutcome] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
     last_seen_s: float = field(default_factory=monotonic)
 
@@ -175,6 +177,7 @@ class PushPeer:
         return prefix(self._workspace) + KEYS["push"].tail.replace("{process}", process)
 
     def _receive(self, data: bytes) -> None:
+        """Handle a message on this process's channel: a pushed event, or a heartbeat or reply for one of our pushes."""
         try:
             message = _message.decode(data)
         except msgspec.DecodeError as error:
@@ -203,9 +206,10 @@ class PushPeer:
         task.add_done_callback(forget)
 
     async def _answer(self, push: PushRequest, previous: asyncio.Task[None] | None) -> None:
+        """Deliver a pushed event once the partition's previous delivery has ended, and reply to the notifier."""
         if previous:
             await asyncio.wait((previous,))
-        self._in_progress[id(push)] = push
+        self._in_progress[id(push)] = push  # `_heartbeat_loop` sends heartbeats for these
         try:
             outcome = await self._deliver(push)
         finally:
@@ -214,6 +218,7 @@ class PushPeer:
             await self._publish(push.notifier, PushReply(push.number, outcome))
 
     async def _deliver(self, push: PushRequest) -> PushOutcome:
+        """Pass a pushed event to its group's subscriber, and return the outcome to report, also after an error."""
         deliverer = self._find_deliverer(push.lease.group)
         if not deliverer:
             return NOT_SERVED

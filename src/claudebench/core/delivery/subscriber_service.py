@@ -55,7 +55,7 @@ class ServedWorkspace:
             mask=service.dependencies.mask,
             timing=service.timing,
         )
-        # It outlives the request that starts it, so it does not run in its context.
+        # The task outlives the request that starts it, so it must not inherit that request's context variables.
         self.task = asyncio.create_task(self.reconciler.run(), name=f"reconciler of {workspace}", context=Context())
 
     @property
@@ -63,6 +63,7 @@ class ServedWorkspace:
         return self.bus.consumers if self.bus else {}
 
     def _make_bus(self, bus: Callable[[BusDependencies, BusScope], EventBus], epoch: int) -> EventBus:
+        """Create the event bus that the reconciler wants to start for an epoch, and keep it as `self.bus`."""
         scope = BusScope(self._workspace, epoch, lambda: self.subscriptions, self._members)
         self.bus = bus(self._dependencies, scope)
         return self.bus

@@ -148,6 +148,7 @@ def on(
 
 
 def find_declaration(function: object) -> SubscriberDeclaration | None:
+    """Return the declaration that `@on` attached to a function, or None."""
     declaration = getattr(function, _DECLARATION, None)
     return declaration if isinstance(declaration, SubscriberDeclaration) else None
 
@@ -269,7 +270,7 @@ class EventDeliverer:
                 subscription.stats.handled += 1
                 return "handled"
             if isinstance(error, Stale):
-                await self._renew_lease(lease)
+                await self._renew_lease(lease)  # raises if the partition is lost; otherwise it is an ordinary failure
             self._record_failure(event, error, attempt)
             if attempt > subscription.retries:
                 return await self.dead_letter(event, lease, error, attempt)
@@ -290,6 +291,7 @@ class EventDeliverer:
     async def _run_timed_attempt(
         self, event: Event, lease: PartitionLease | None, attempt: int
     ) -> BaseException | None:
+        """Run one attempt in a tracing span, and record its duration. Return the handler's exception, or None."""
         started_ns = perf_counter_ns()
         with self._tracer.begin("subscriber", self._subscription.group, event.traceparent, self._workspace) as span:
             span.add(event=event.id, attempt=attempt)
@@ -415,6 +417,7 @@ class EventDeliverer:
 
 
 def _encode_trace_context(event: Event) -> bytes:
+    """Return the `meta` field for the events that a handler causes. It names the handled event as their cause."""
     span = current_span()
     traceparent = span.traceparent if span else event.traceparent
     return TraceContext(correlation_id=event.correlation_id, causation_id=event.id, traceparent=traceparent).encode()

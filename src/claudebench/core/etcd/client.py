@@ -57,7 +57,7 @@ class Etcd:
         self._node = 0  # the index of the node in use
         self._paused_until_s = 0.0
         self._space_problem = ""  # set while etcd is full; only a successful write clears it
-        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+        self._idle_sockets: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     def key(self, key: str) -> dict[str, Any]:
         """Return the field of a request that names a key."""
@@ -157,15 +157,18 @@ class Etcd:
 
     def close(self) -> None:
         """Close the sockets that are not in use."""
-        for _, writer in self._idle:
+        for _, writer in self._idle_sockets:
             writer.transport.abort()
-        self._idle.clear()
+        self._idle_sockets.clear()
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        if any(reader.at_eof() or writer.is_closing() for reader, writer in self._idle):
+        """Return an idle socket to the current node, or open one. If any idle socket was closed, discard them all."""
+        if any(reader.at_eof() or writer.is_closing() for reader, writer in self._idle_sockets):
             self.close()
         host, port = self._nodes[self._node]
-        return self._idle.pop() if self._idle else await asyncio.open_connection(host, port, ssl=self._tls)
+        return (
+            self._idle_sockets.pop() if self._idle_sockets else await asyncio.open_connection(host, port, ssl=self._tls)
+        )
 
     async def _exchange(
         self, node: int, socket: tuple[asyncio.StreamReader, asyncio.StreamWriter], path: str, body: bytes
@@ -183,8 +186,8 @@ class Etcd:
                 response = parser.feed(await reader.read(CHUNK_BYTES))
         finally:
             is_reusable = response and response.keeps_alive and node == self._node
-            if is_reusable and len(self._idle) < IDLE_SOCKETS_MAX:
-                self._idle.append(socket)
+            if is_reusable and len(self._idle_sockets) < IDLE_SOCKETS_MAX:
+                self._idle_sockets.append(socket)
             else:
                 writer.transport.abort()
         return response.status, msgspec.json.decode(response.body)

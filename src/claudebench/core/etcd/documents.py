@@ -149,7 +149,10 @@ class Documents:
         return result.reply, position
 
     async def relay(self, check_engine: Callable[[], Awaitable[None]]) -> None:
-        """Append the events that a server has left in the outboxes, until cancelled."""
+        """Append the events that a server has left in the outboxes, until cancelled.
+
+        `check_engine` raises if the store no longer uses this etcd, which skips the round.
+        """
 
         async def step() -> None:
             (reply,) = await self.etcd.read({**self.etcd.keys("heads/"), "min_mod_revision": self._relayed + 1})
@@ -184,6 +187,7 @@ class Documents:
         head_entry, document_entry, reply_entry = await self._read_keys(head_key, document_key, reply_key)
         head = convert(head_entry.value, DocumentHead) if head_entry else DocumentHead()
         # Read the time after the document. With an earlier time, its lease would look as if the clock had gone back.
+        # `appended` is the last revision whose events are in the log. A new revision must be above `floor`.
         now_ms, appended, floor = await self.connection.run(BEGIN, workspace, *origin.script_arguments, kind)
 
         lost = head.lost

@@ -125,7 +125,7 @@ class WorkspaceFeed:
     log: EventLog
     ring: Ring
     stats: FeedStats
-    pages: asyncio.Semaphore
+    pages: asyncio.Semaphore  # limits the concurrent reads of the log, across all feeds
     on_empty: Callable[[], None]
     live: dict[tuple[TypeFilter, EventEncoder], set[FeedListener]] = field(default_factory=dict)
     others: set[FeedListener] = field(default_factory=set)  # the listeners that are not live
@@ -156,7 +156,8 @@ class WorkspaceFeed:
         return listener
 
     def remove(self, listener: FeedListener) -> None:
-        listener.set_position(listener.position)
+        """Detach a listener and cancel its read of the log. Call `on_empty` if it was the last one."""
+        listener.set_position(listener.position)  # save it: a live listener takes its position from the ring buffer
         self._leave_group(listener)
         self.others.discard(listener)
         listener.feed = None
@@ -166,6 +167,7 @@ class WorkspaceFeed:
             self.on_empty()
 
     def change_filter(self, listener: FeedListener, type_filter: TypeFilter) -> None:
+        """Replace a listener's filter. Live listeners are grouped by filter, so a live one changes its group."""
         was_live = self.is_live(listener)
         self._leave_group(listener)
         listener.type_filter = type_filter
@@ -173,7 +175,7 @@ class WorkspaceFeed:
             self.live.setdefault((type_filter, listener.sink.encoder), set()).add(listener)
 
     def publish(self, frames: Sequence[Frame]) -> None:
-        """Add new events to the ring buffer and send them to the listeners."""
+        """Add new events to the ring buffer and send them. Disconnect the listeners that have fallen too far behind."""
         for portion in portions(frames, PORTION_BYTES):
             for frame in portion:
                 self.ring.append(frame)
@@ -187,7 +189,7 @@ class WorkspaceFeed:
                 self.advance(listener)
 
     def resume_after_gap(self, gap: FeedGap, position: str) -> None:
-        """Report a gap to all listeners and continue after `position`."""
+        """Report a gap to all listeners, empty the ring buffer, and continue after `position`."""
         listeners = self.listeners()
         self.ring.reset(position)
         for listener in listeners:
@@ -250,11 +252,13 @@ class WorkspaceFeed:
             listener.sink.write(b"".join(encoded))
 
     def _go_live(self, listener: FeedListener) -> None:
+        """Mark a listener as caught up, so that `publish` writes new events to it directly."""
         self.others.discard(listener)
         listener.was_live = True
         self.live.setdefault((listener.type_filter, listener.sink.encoder), set()).add(listener)
 
     def _leave_group(self, listener: FeedListener) -> None:
+        """Remove a listener from the live listeners with its filter and encoding, if it is among them."""
         key = (listener.type_filter, listener.sink.encoder)
         group = self.live.get(key)
         if group:
@@ -309,6 +313,7 @@ class WorkspaceFeed:
             listener.set_position(reached)
 
     def _write_page(self, listener: FeedListener, frames: Iterable[Frame]) -> None:
+        """Send events from the log to a listener and advance its position. Stop early if its transport becomes full."""
         for portion in portions(frames, PORTION_BYTES):
             if listener.sink.is_full:
                 listener.full_since = monotonic()
@@ -326,6 +331,7 @@ def find_gap(position: str, check: PositionCheck) -> FeedGap | None:
 
 
 def _encode_wakeup(_frame: Frame) -> bytes:
+    """Encode any event as a placeholder byte, because a `Waker` ignores the content."""
     return b"."
 
 

@@ -61,7 +61,7 @@ class Tailer:
         self.stats = FeedStats()
         self.catalogue = log.catalogue
         self._log = log
-        self._shared = FeedReader(log, connection)
+        self._shared_reader = FeedReader(log, connection)
         self._readers: dict[str, FeedReader] = {}  # on a Cluster, by workspace
         self._tasks: set[asyncio.Task[None]] = set()
         self._frames_max = frames_max
@@ -104,12 +104,12 @@ class Tailer:
 
     def is_current(self, workspace: str) -> bool:
         """Return False after a failed read of a workspace, until the next one succeeds."""
-        return self._readers.get(workspace, self._shared).is_current
+        return self._readers.get(workspace, self._shared_reader).is_current
 
     @property
     def lag_s(self) -> float:
         """The time for which a read is overdue; 0 while reads succeed or nobody listens."""
-        readers = (self._shared, *self._readers.values())
+        readers = (self._shared_reader, *self._readers.values())
         oldest_read_s = min((reader.read_at_s for reader in readers if reader.feeds), default=inf)
         return max(monotonic() - oldest_read_s - BLOCK_MS / 1000, 0.0)
 
@@ -118,7 +118,7 @@ class Tailer:
         try:
             while True:
                 await self._wanted.wait()
-                await self._shared.read()
+                await self._shared_reader.read()
         finally:
             for task in self._tasks:
                 task.cancel()
@@ -143,10 +143,10 @@ class Tailer:
 
     def _reader_of(self, workspace: str) -> FeedReader:
         """Return the reader for a workspace, and make sure that it runs."""
-        connection = self._shared.connection
+        connection = self._shared_reader.connection
         if not connection.is_cluster:
             self._wanted.set()
-            return self._shared
+            return self._shared_reader
         if workspace not in self._readers:
             reader = self._readers[workspace] = FeedReader(self._log, connection.for_blocking(workspace))
             task = asyncio.create_task(self._follow(workspace, reader), name="tailer")
@@ -174,19 +174,20 @@ class FeedReader:
         self.is_current = True  # False after a failed read, until the next one succeeds
         self.read_at_s = 0.0  # when the last read ended
         self._log = log
-        self._own_log = EventLog(connection, log.catalogue)
-        self._generation = 0
-        self._client = 0  # the client id of the connection, or 0 if its read cannot be unblocked
+        self._own_log = EventLog(connection, log.catalogue)  # the log, read over this reader's own connection
+        self._generation = 0  # `connection.generation` at the last check for gaps; a reconnect changes that
+        self._client_id = 0  # the connection's id for `CLIENT UNBLOCK`, or 0 if its read cannot be unblocked
         self._watched: frozenset[str] = frozenset()  # the workspaces of the read that is blocked now
 
     def add(self, feed: WorkspaceFeed) -> None:
+        """Start reading a feed's workspace, and interrupt the blocked read, which does not include it yet."""
         if not self.feeds:
             self.read_at_s = monotonic()
         self.feeds[feed.workspace] = feed
         asyncio.get_running_loop().call_soon(self._unblock_read, feed.workspace)
 
     async def read(self) -> None:
-        """Wait for events and send them; pause after an error."""
+        """Wait for events and send them, or pause after an error. Then disconnect stalled listeners."""
         try:
             await self._read_once()
         except Exception as error:  # noqa: BLE001 - after any error, the listeners still need events
@@ -198,27 +199,28 @@ class FeedReader:
             feed.cut_stalled()
 
     def _unblock_read(self, workspace: str) -> None:
-        """End the blocked read, so that the next one includes this workspace."""
-        if workspace in self._watched or workspace not in self.feeds or not self._client:
+        """End the blocked read, so that the next one includes this workspace. Repeat on a timer until one does."""
+        if workspace in self._watched or workspace not in self.feeds or not self._client_id:
             return
         try:
-            self._log.connection.command("CLIENT", "UNBLOCK", self._client).add_done_callback(self._check_unblocked)
+            self._log.connection.command("CLIENT", "UNBLOCK", self._client_id).add_done_callback(self._check_unblocked)
         except ClaudeBenchError:
             return
         asyncio.get_running_loop().call_later(UNBLOCK_EVERY_S, self._unblock_read, workspace)
 
     def _check_unblocked(self, reply: asyncio.Future[Any]) -> None:
+        """Stop using `CLIENT UNBLOCK` on this connection if the command has failed."""
         if not reply.cancelled() and reply.exception():
-            self._client = 0  # the store does not permit it: reads end after SHORT_BLOCK_MS
+            self._client_id = 0  # the store does not permit it: reads end after SHORT_BLOCK_MS
 
     async def _read_once(self) -> None:
         """Read and send the next events. After a reconnect, first check each feed for missing events."""
         generation = self.connection.generation
         if generation != self._generation:
-            self._client = 0
+            self._client_id = 0
             if not self.connection.is_cluster:
                 with suppress(ClaudeBenchError):  # some stores forbid it
-                    self._client = await self.connection.command("CLIENT", "ID")
+                    self._client_id = await self.connection.command("CLIENT", "ID")
             for feed in list(self.feeds.values()):
                 await self._check_gap(feed)
             if generation != self.connection.generation:
@@ -232,7 +234,7 @@ class FeedReader:
         """Wait for events on the streams of `feeds`, send them, and pause if that took long."""
         self._watched = frozenset(feed.workspace for feed in feeds.values())
         positions = [feed.ring.position for feed in feeds.values()]
-        block_ms = BLOCK_MS if self._client or self.connection.is_cluster else SHORT_BLOCK_MS
+        block_ms = BLOCK_MS if self._client_id or self.connection.is_cluster else SHORT_BLOCK_MS
         command: CommandArguments = ("XREAD", "COUNT", BATCH, "BLOCK", block_ms, "STREAMS", *feeds, *positions)
         try:
             reply = await self.connection.command(*command)
@@ -253,7 +255,7 @@ class FeedReader:
             await asyncio.sleep(min(took_s, PAUSE_MAX_S))
 
     async def _check_gap(self, feed: WorkspaceFeed) -> None:
-        """Report a gap if the log does not continue at the position of the feed."""
+        """If the log does not continue at the feed's position, report a gap and move the feed to where it does."""
         ring = feed.ring
         position = feed.ring.position
         check = await self._own_log.check_position(feed.workspace, position)

@@ -250,6 +250,7 @@ class Cursors:
         await self.connection.run(RELEASE, workspace, *lease.arguments)
 
     async def leave(self, workspace: str, group: str, holder: str) -> None:
+        """Remove a process from a consumer group, and free all its partitions."""
         await self.connection.run(LEAVE, workspace, group, holder)
 
     async def report_position(self, workspace: str, group: str, holder: str, term: int, position: str) -> None:

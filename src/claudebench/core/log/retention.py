@@ -40,7 +40,7 @@ class LogTrimmer:
         await housekeep(Rotation(self.workspaces), self.trim, self.connection.idle.sleep)
 
     async def trim(self, workspace: str) -> int:
-        """Trim one batch of events and return its size."""
+        """Trim one batch of events and return its size. Also record whether a consumer group has missed events."""
         origin = Origin(workspace, given_ms=self.given_ms())
         trimmed, gaps = await self.connection.run(
             TRIM, workspace, *origin.script_arguments, self.retain_days * DAY_MS, self.events_max
@@ -59,6 +59,7 @@ class LogTrimmer:
         )
 
     def _update_gaps(self, workspace: str, gaps: int) -> None:
+        """Record for `problem` whether a workspace has unresolved gaps, and log a warning when it first has any."""
         if not gaps:
             self.workspaces_with_gaps.discard(workspace)
         elif workspace not in self.workspaces_with_gaps:

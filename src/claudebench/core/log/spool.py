@@ -45,7 +45,7 @@ class SpooledEvent(msgspec.Struct):
     type: str
     subject: str
     payload: bytes
-    kind: str = ""
+    kind: str = ""  # the name under which the event is counted if it is dropped
     writer: str = ""
     number: int = 0
 
@@ -69,13 +69,13 @@ class Spool:
         self._log = log
         self._size = size
         self._process = secrets.token_hex(8)
-        self._number = 0
+        self._number = 0  # of the latest attempt to send any event
         self._in_flight = 0
         self._waiting: deque[SpooledEvent] = deque()
         self._dropped_by_workspace: dict[str, DroppedEvents] = {}
         self._clock = clock
         self._tracer = tracer
-        self._work = asyncio.Event()
+        self._work = asyncio.Event()  # wakes `replay`
 
     @property
     def waiting(self) -> int:
@@ -88,7 +88,11 @@ class Spool:
         return self.waiting >= self._size
 
     def send(self, origin: Origin, type_: str, subject: str, payload: bytes, kind: str = "") -> asyncio.Future[bool]:
-        """Send an event. The future is True if the store acknowledged it, False if it failed or the store is away."""
+        """Send an event, and buffer it for `replay` if that fails.
+
+        The future is True if the store acknowledged the event. It is False if the attempt failed, or as soon as the
+        store stops responding (is *away*), so that the caller does not wait through an outage.
+        """
         event = SpooledEvent(origin, type_, subject, payload, kind or type_)
         result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         try:
@@ -121,6 +125,7 @@ class Spool:
                 await asyncio.sleep(RETRY_AFTER_S)
 
     async def _resend(self, event: SpooledEvent) -> bool:
+        """Make another attempt to send a buffered event, and return whether the store acknowledged it."""
         with suppress(ClaudeBenchError), self._begin_repeat(event):
             reply = self._append(event)
             await asyncio.wait((reply,))
@@ -136,6 +141,7 @@ class Spool:
         return self._tracer.begin("background", f"repeat {event.type}", traceparent, event.origin.workspace)
 
     def _append(self, event: SpooledEvent) -> asyncio.Future[Any]:
+        """Send an event as a new numbered attempt, record that attempt in the event, and return the reply's future."""
         number = self._number + 1
         writer = f"{self._process}.{self._log.connection.generation}"
         previous = (event.writer, event.number)
@@ -151,6 +157,7 @@ class Spool:
     def _settle(
         self, event: SpooledEvent, reply: asyncio.Future[Any], result: asyncio.Future[bool], watch: AwayWatch
     ) -> None:
+        """Finish an event's first attempt: buffer the event if it failed, and resolve the future from `send`."""
         watch.timer.cancel()
         self._in_flight -= 1
         acknowledged = self._is_acknowledged(event, reply)
@@ -160,6 +167,7 @@ class Spool:
             result.set_result(acknowledged)
 
     def _is_acknowledged(self, event: SpooledEvent, reply: asyncio.Future[Any]) -> bool:
+        """Return whether an attempt succeeded. If it certainly wrote nothing, also clear it from the event."""
         if reply.cancelled():
             return False
         error = reply.exception()
@@ -170,6 +178,7 @@ class Spool:
         return error is None
 
     def _keep(self, event: SpooledEvent) -> None:
+        """Buffer an event for `replay`, or drop it if the buffer is full."""
         if self.waiting >= self._size:
             self._drop(event)
             return

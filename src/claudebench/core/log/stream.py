@@ -206,6 +206,7 @@ class EventLog:
             await asyncio.sleep(POLL_S)
 
     async def check_position(self, workspace: str, position: str) -> PositionCheck:
+        """Return the log's bounds and its newest event up to `position`, which show whether that position was lost."""
         trimmed, last, at_or_before = await self.connection.run(CHECK_POSITION, workspace, position)
         return PositionCheck(trimmed.decode(), last.decode(), at_or_before.decode())
 

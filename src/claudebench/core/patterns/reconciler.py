@@ -103,9 +103,9 @@ class Reconciler:
         self._running: RunningStrategy | None = None
         self._resuming: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None
-        self._woken = asyncio.Event()
-        self._changed = asyncio.Event()
-        self._renewed = asyncio.Event()
+        self._woken = asyncio.Event()  # makes `_poll` call the store now
+        self._changed = asyncio.Event()  # the desired state or the lease's validity has changed: reconcile again
+        self._renewed = asyncio.Event()  # the membership lease was renewed
 
     @property
     def strategy(self) -> str:
@@ -140,6 +140,7 @@ class Reconciler:
                     await self._components.leave(self._workspace, self._component, self._process)
 
     async def _poll(self) -> None:
+        """Report this member's status and read the desired state, at each polling interval and after `wake`."""
         while True:
             self._woken.clear()
             try:
@@ -229,6 +230,7 @@ class Reconciler:
             await self._start(desired)
 
     def _report_status(self, status: MemberStatus) -> None:
+        """Set this member's status. If it has changed, wake the polling loop, which sends it to the store."""
         if self.status != status:
             self.status = status
             self.wake()
@@ -255,7 +257,8 @@ class Reconciler:
             self._report_status(MemberStatus(desired.epoch, MemberState.RUNNING))
 
     async def _start_and_verify(self, strategy: Strategy) -> None:
-        if self._changed.is_set() or not self.is_lease_valid:  # while the previous strategy was stopped
+        """Start and verify a strategy, unless it became obsolete while the previous one was stopping."""
+        if self._changed.is_set() or not self.is_lease_valid:
             raise DesiredStateChanged
         await strategy.start()
         await strategy.verify()
@@ -266,6 +269,7 @@ class Reconciler:
         return RunningStrategy(desired.strategy, desired.epoch, self._make[desired.strategy](desired.epoch))
 
     async def _drain(self) -> None:
+        """Let a ready strategy finish its running work, for up to `drain_s`. A failure or timeout is only logged."""
         if not (self._running and self._running.is_ready):
             return
         self._on_ready(False)

@@ -194,6 +194,7 @@ class ComponentStore:
         return SwitchoverStepResult(position.decode(), epoch)
 
     def _default(self, component: str) -> str:
+        """Return a component's initial strategy. Raise `NotFound` for an unknown component."""
         if component not in self.defaults:
             raise NotFound(f"there is no component {component!r}", nearest=nearest(component, self.defaults))
         return self.defaults[component]

@@ -150,11 +150,13 @@ class Switchover:
         return lease
 
     async def _try_to_lead(self, workspace: str, component: str) -> RoleLease | None:
+        """Take the coordinator's role and return its lease, or None if the role is taken."""
         owner = f"{self.owner}-{secrets.token_hex(4)}"  # unique, so that two calls of one process exclude each other
         return await self.leases.acquire(workspace, leader_role(component), owner, self.limits.lease_ms)
 
     @asynccontextmanager
     async def _coordinating(self, lease: RoleLease, origin: Origin, component: str) -> AsyncIterator[ActiveSwitchover]:
+        """Yield a switchover's state, and release the coordinator's role afterwards. Report `Stale` as a takeover."""
         try:
             yield ActiveSwitchover(lease, origin, component)
         except Stale as error:
@@ -206,7 +208,7 @@ class Switchover:
             await self._renew_lease(active)
 
     async def _read_state(self, active: ActiveSwitchover) -> ComponentSnapshot:
-        """Read the state of the component, and wait for an unavailable store up to `away_max_s`."""
+        """Read the component's state, waiting up to `away_max_s` for the store. Raise `Stale` after a takeover."""
         until_s = monotonic() + self.limits.away_max_s
         while True:
             try:

@@ -65,7 +65,11 @@ class EventBatch:
 
 
 def ensure_positions(connection: Connection, workspaces: Sequence[str]) -> dict[str, tuple[str, str]]:
-    """Return the position and the gap of each workspace. A new workspace gets the gap NEEDS_FILL."""
+    """Return each workspace's recorded position and gap, and insert a row for each new workspace.
+
+    The gap is '' if nothing is missing, `NEEDS_FILL` for a new workspace, or else the last event that was trimmed from
+    the log before it was recorded.
+    """
     _INSERT_POSITIONS.run(connection, [(workspace, "", NEEDS_FILL) for workspace in workspaces])
     query = select(POSITION).where(POSITION.c.workspace.in_(workspaces))
     return {row.workspace: (row.id, row.gap) for row in connection.execute(query)}
@@ -112,7 +116,7 @@ def write_batch(connection: Connection, batch: EventBatch, appliers: Sequence[Ev
 
 
 def write_one_by_one(connection: Connection, batch: EventBatch, appliers: Sequence[EventApplier]) -> int:
-    """Write a batch event by event; return how many applications failed.
+    """Write a batch event by event, and return how often a projection rejected an event.
 
     Raises:
         PositionConflict: the recorded position is not where the batch starts.
@@ -128,6 +132,7 @@ def write_one_by_one(connection: Connection, batch: EventBatch, appliers: Sequen
 
 
 def _try_apply(connection: Connection, workspace: str, event: LogEntry, applier: EventApplier) -> bool:
+    """Apply one event to one projection in a savepoint. If the event is invalid, log that and return False."""
     try:
         with connection.begin_nested():
             applier.apply(connection, workspace, [event])
@@ -140,6 +145,7 @@ def _try_apply(connection: Connection, workspace: str, event: LogEntry, applier:
 
 
 def _move_position(connection: Connection, batch: EventBatch) -> None:
+    """Move the recorded position from the batch's start to its end by compare-and-set, or raise `PositionConflict`."""
     (moved,) = _MOVE_POSITIONS.results(connection, [(batch.workspace, batch.start, batch.end)])
     if moved.rowcount != 1:
         raise PositionConflict

@@ -31,6 +31,7 @@ class BulkStatement:
         self._sqlite_statements: dict[int, str] = {}
 
     def run(self, connection: Connection, rows: Sequence[RowValues]) -> None:
+        """Execute the statement for all rows, and discard the results."""
         for _ in self.results(connection, rows):
             pass
 

@@ -187,6 +187,7 @@ class Database:
         return await self._run(self._reader, work)
 
     async def _run(self, backend: _Backend, work: Callable[[Connection], T]) -> T:
+        """Run a function on the reader or the writer. Set `is_damaged` if the file turns out to be corrupt."""
         if self._is_replacing:
             raise database_unavailable("the damaged file is being replaced", outcome="not_done")
         try:
@@ -308,6 +309,7 @@ class _SqliteBackend:
             return work(connection)
 
     def _check_file(self) -> None:
+        """Raise `OSError` if the database file was deleted or replaced after it was opened."""
         # Writes to a deleted file succeed, but are lost when the process ends.
         with suppress(FileNotFoundError):
             if self._path.stat().st_ino == self._inode:
@@ -332,6 +334,7 @@ def _rename_database(path: Path) -> Path:
 
 
 def _sqlite_engine(path: Path, begin: str) -> Engine:
+    """Create the file if needed, and return an engine with one connection, whose transactions have the mode `begin`."""
     create_database_file(path)
     engine = sqlalchemy.create_engine(
         sqlalchemy.URL.create("sqlite", database=str(path)),
@@ -341,7 +344,7 @@ def _sqlite_engine(path: Path, begin: str) -> Engine:
 
     @event.listens_for(engine, "connect")
     def prepare(connection: Any, _record: object) -> None:
-        connection.isolation_level = None
+        connection.isolation_level = None  # the driver must not begin transactions, because `start` does
         connection.execute(JOURNAL_MODE)
         connection.execute("PRAGMA synchronous = NORMAL")
 

@@ -26,7 +26,11 @@ SCRIPTS = (MEASURE_PAGE, READ_BEFORE, APPEND_ONCE, EXPIRABLE)
 
 @dataclass(frozen=True, slots=True)
 class RawLogPage:
-    """Undecoded log entries after a position. `trimmed` is the last trimmed position, `newest` the end of the log."""
+    """Undecoded log entries after the position `after`.
+
+    `trimmed` is the last trimmed position, and `newest` is the end of the log. `is_position_known` means that the log
+    has an entry at `after`, or that `after` is its very beginning or its end.
+    """
 
     after: StreamId
     trimmed: StreamId

@@ -4,10 +4,10 @@ The server holds the role `projector` by a lease that it renews. The lease only 
 written in a transaction that compares and moves the recorded position, so a server that was paused past its lease
 cannot write a batch twice.
 
-The projector reads a workspace with new events every 50 ms, and one with instances at least once a second. It reads
-other workspaces after a change (`notify_change`) and in turn. Under load it pauses for 200 ms to fill its batches,
-unless a read waits (`hurry`). It retries failed writes until they succeed. After ten seconds it gives up the role,
-because another server may reach the database.
+The projector reads a workspace with new events every 50 ms, and one with instances at least once a second (every 10 s
+while the server is idle). It reads other workspaces after a change (`notify_change`) and in turn. Under load it pauses
+for 200 ms to fill its batches, unless a query waits for the record (`hurry`). It retries failed writes until they
+succeed. After ten seconds of failures it gives up the role if another server runs, which may reach the database.
 """
 
 from __future__ import annotations
@@ -120,9 +120,9 @@ class Projector:
     failing_since_s: float = 0.0
     stats: ProjectorStats = field(default_factory=ProjectorStats)
     progress: dict[str, WorkspaceProgress] = field(default_factory=dict)
-    gaps: dict[str, str] = field(default_factory=dict)
+    gaps: dict[str, str] = field(default_factory=dict)  # by workspace: the last event that was trimmed unrecorded
     unread: set[str] = field(default_factory=set)  # workspaces that may have new events
-    events_before_rebuild: int | None = None  # None unless the database is being rebuilt
+    events_before_rebuild: int | None = None  # `stats.events` when a rebuild began; None unless one is running
     lease: RoleLease | None = None
     _gap_check_at_s: float = 0.0
     _backoff: ExponentialBackoff = field(default_factory=lambda: ExponentialBackoff(RETRY_MIN_S, RETRY_MAX_S))
@@ -208,6 +208,7 @@ class Projector:
             await asyncio.sleep(WAIT_POLL_S)
 
     async def _recorded_position(self, workspace: str) -> StreamId:
+        """Return a workspace's last recorded position: from memory if this server writes it, otherwise from SQL."""
         if self.lease and workspace in self.progress:
             return parse_position(self.progress[workspace].position)
         positions = await self.database.read(partial(batch.read_positions, workspaces=[workspace]))
@@ -249,6 +250,7 @@ class Projector:
                 await self.recovery.testify(workspace, page)
 
     async def _prepare(self) -> None:
+        """Make the database usable: replace it if damaged, migrate it, and check that it belongs to this store."""
         if self.database.is_damaged:
             await self._replace_database()
         await self.database.prepare()
@@ -264,6 +266,7 @@ class Projector:
         self.events_before_rebuild = self.stats.events
 
     def _finish_rebuild(self) -> None:
+        """End the rebuild of a damaged database, if one is running and all workspaces have been read."""
         if self.events_before_rebuild is not None and not self.unread:
             log.info("the SQL copy was built again", events=self.stats.events - self.events_before_rebuild)
             self.events_before_rebuild = None
@@ -364,6 +367,7 @@ class Projector:
                 self.progress[name] = WorkspaceProgress(position)
 
     async def _refresh_gaps(self) -> None:
+        """Read from SQL which workspaces lack events, at most once every `LEASE_RENEW_S`."""
         # Another server may have rebuilt a workspace, which removes its gap.
         if monotonic() >= self._gap_check_at_s:
             self._gap_check_at_s = monotonic() + LEASE_RENEW_S
@@ -436,6 +440,7 @@ class Projector:
             )
 
     async def _handle_error(self, error: Exception) -> None:
+        """Keep an error for the health check, log it if it is the first in a row, and sleep before the retry."""
         if not self.last_error:
             log.warning("the record cannot be written and will be retried; commands are not affected", error=str(error))
             self.failing_since_s = monotonic()

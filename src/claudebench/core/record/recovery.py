@@ -85,7 +85,10 @@ class RecordRecovery:
         return format_position(fork)
 
     async def testify(self, workspace: str, page: RawLogPage) -> None:
-        """Report the loss of a recorded position, and move the store past it and past all recorded task numbers."""
+        """Report to the store that it has lost the recorded event at `page.after`.
+
+        The store then skips that position and all recorded task numbers, so that it never issues them again.
+        """
         number = await self.max_task_number(workspace)
         await self.log_reader.connection.witness.testify(workspace, format_position(page.after), number)
 
@@ -171,4 +174,5 @@ def _newest_recorded(connection: Connection, workspace: str, positions: Sequence
 
 
 def _save_gap(connection: Connection, workspace: str, gap: str) -> None:
+    """Record that events up to the position `gap` are missing, and move the recorded position past them."""
     connection.execute(update(POSITION).where(POSITION.c.workspace == workspace).values(id=gap, gap=gap))

@@ -46,6 +46,7 @@ class RecordRetention:
         await every(CHECK_EVERY_S, self._expire_as_holder)
 
     async def _expire_as_holder(self) -> None:
+        """Delete old rows, using the store's clock, but only if this server holds the role `projector`."""
         if self.projector.lease and self.projector.database.is_migrated:
             seconds, microseconds = await self.projector.log_reader.connection.command("TIME")
             await self.expire(int(seconds) * 1000 + int(microseconds) // 1000)

@@ -69,6 +69,7 @@ class StoreIdentity:
         await self._read_or_set_id(self.id)
 
     async def _read_or_set_id(self, offered: str) -> str:
+        """Return the store's id, or ''. A store without an id first takes `offered`, unless that is ''."""
         store_id: bytes = await self.store.run(IDENTITY, NO_WORKSPACE, offered)
         return store_id.decode()
 
@@ -78,7 +79,7 @@ def _recorded_id(sql: Sql) -> str:
 
 
 def _save_id(sql: Sql, offered: str) -> str:
-    # Another server may have inserted an id first.
+    """Save an id in the record unless another server was faster, and return the id that the record has now."""
     sql.execute(_INSERT_ID, {"id": offered})
     return _recorded_id(sql)
 

@@ -58,6 +58,7 @@ class RecordVerifier:
     projector: Projector
 
     def is_step(self, step: str) -> bool:
+        """Return whether a client's cursor names a known section and a well-formed start."""
         section, start = _split_step(step)
         if section == LOG_SECTION:
             return EVENT_POSITION.fullmatch(start) is not None
@@ -105,6 +106,7 @@ class RecordVerifier:
         return result
 
     async def _read_page(self, workspace: str, after: str) -> RawLogPage:
+        """Read a page of the log, and wait until the record has caught up with its last event."""
         page = await self.projector.log_reader.read_after(workspace, after, PAGE_SIZE)
         if page.raw_entries:
             await self.projector.wait_for(workspace, page.end, WAIT_MS)
@@ -158,6 +160,7 @@ def _page_condition(page: RawLogPage) -> Any:
 
 
 def _compare_page(connection: Connection, workspace: str, page: RawLogPage) -> list[RecordDifference]:
+    """Return the events in a page's range that differ between the log and the record, or that one of them lacks."""
     if not page.raw_entries:
         return []
     query = select(EVENT_ROWS).where(EVENT_ROWS.c.workspace == workspace, _page_condition(page))

@@ -38,20 +38,20 @@ class OwnChanges:
 
     def __init__(self) -> None:
         self.count = 0
-        self._last: dict[str, int] = {}
-        self._last_of_others = 0
+        self._last_by_caller: dict[str, int] = {}
+        self._last_of_forgotten = 0
 
     def record(self, caller: str) -> None:
         """Record that a caller may have changed something."""
         self.count += 1
-        self._last[caller] = self.count
-        if len(self._last) > CALLERS_MAX:
-            self._last.clear()
-            self._last_of_others = self.count
+        self._last_by_caller[caller] = self.count
+        if len(self._last_by_caller) > CALLERS_MAX:
+            self._last_by_caller.clear()
+            self._last_of_forgotten = self.count
 
     def last(self, caller: str) -> int:
         """Return the number of a caller's last change, or the number of a later change if it has been forgotten."""
-        return self._last.get(caller, self._last_of_others)
+        return self._last_by_caller.get(caller, self._last_of_forgotten)
 
 
 class _StoredResult(NamedTuple):
@@ -143,6 +143,7 @@ class ResultCache:
         return call.workspace, call.role, call.cache_key
 
     def _is_current(self, stored: _StoredResult) -> bool:
+        """Return whether a result is younger than `ttl_s`, and no event has made it outdated."""
         if self._clock() - stored.begin_s >= self.policy.ttl_s:
             return False
         return self._events is None or self._events.find(stored.workspace) == stored.version
@@ -211,7 +212,10 @@ class ResultCache:
         self._timer = asyncio.get_running_loop().call_later(delay_s, self.tidy)
 
     def tidy(self) -> None:
-        """Remove old results, and stop following the events of workspaces without current ones."""
+        """Remove old results, and stop following the events of workspaces without current ones.
+
+        This runs on a timer, which it restarts as long as the cache is in use.
+        """
         if self._timer:
             self._timer.cancel()
             self._timer = None

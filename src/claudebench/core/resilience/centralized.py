@@ -170,8 +170,8 @@ class CentralizedStrategy:
         self._connection = dependencies.connection
         self._circuits = SharedCircuits(dependencies, scope)
         self._deadline = CallDeadline(self._timeouts.admission_s, TimeoutError, self._connection.running.now_s)
-        self._own_role: QuotaOwner | None = None  # if this process is the owner
-        self._owner = ""  # the owner's name, `PROCESS NUMBER`, as far as this process knows
+        self._local_owner: QuotaOwner | None = None  # if this process is the owner
+        self._owner_name = ""  # the owner's name, `PROCESS NUMBER`, as far as this process knows
         self._calls: list[WaitingCall] = []
         self._replies: dict[int, asyncio.Future[QuotaReply]] = {}  # by the number of the request
         self._sending: asyncio.Task[None] | None = None
@@ -264,7 +264,7 @@ class CentralizedStrategy:
                     return reply
                 await asyncio.wait((received,), timeout=self._timeouts.quota_owner_s)
                 if not received.done():
-                    await self._find_owner(silent=self._owner)
+                    await self._find_owner(silent=self._owner_name)
                 if received.done():  # a late reply may have arrived during `_find_owner`
                     return await received
         finally:
@@ -273,31 +273,32 @@ class CentralizedStrategy:
     async def _decide(self, request: QuotaRequest) -> QuotaReply | None:
         """Decide about a request if this process is the owner; else send it to the owner and return None."""
         while True:
-            if self._own_role:
-                if reply := await self._own_role.decide(request):
+            if self._local_owner:
+                if reply := await self._local_owner.decide(request):
                     return reply
                 await self._find_owner()
             elif await self._send(request):
                 return None
             else:  # the owner has ended
-                await self._find_owner(silent=self._owner)
+                await self._find_owner(silent=self._owner_name)
 
     async def _find_owner(self, silent: str = "") -> None:
         """Read the owner from the store. Take over if there is none, or if it is the unresponsive owner `silent`."""
         # The name is new each time, so the store rejects late decisions from an earlier time as the owner.
         name = f"{self._process} {secrets.randbits(NUMBER_BITS)}"
-        self._owner = (await self._connection.run(OWNER, self._scope.workspace, name, silent)).decode()
-        if self._owner == name:
-            self._own_role = QuotaOwner(self._dependencies, self._scope.workspace, name, self._scope.local.clock)
-        elif self._own_role and self._own_role.name != self._owner:
-            self._own_role = None
+        self._owner_name = (await self._connection.run(OWNER, self._scope.workspace, name, silent)).decode()
+        if self._owner_name == name:
+            self._local_owner = QuotaOwner(self._dependencies, self._scope.workspace, name, self._scope.local.clock)
+        elif self._local_owner and self._local_owner.name != self._owner_name:
+            self._local_owner = None
 
     def _send(self, request: QuotaRequest) -> asyncio.Future[int]:
         """Send a request to the owner, and return how many processes receive it."""
-        owner_process = self._owner.split()[0]
+        owner_process = self._owner_name.split()[0]
         return self._connection.command("PUBLISH", self._channel_of(owner_process), encode(request))
 
     def _receive(self, data: bytes) -> None:
+        """Handle a message: pass a reply to its waiting request, or answer another process's request in a task."""
         message = decode(data)
         if isinstance(message, QuotaReply):
             received = self._replies.get(message.number)
@@ -312,7 +313,7 @@ class CentralizedStrategy:
         """Decide about another process's request, or forward it if this process is no longer the owner."""
         with suppress(ClaudeBenchError, TimeoutError):
             async with asyncio.timeout(self._timeouts.admission_s):
-                if not self._own_role:
+                if not self._local_owner:
                     await self._find_owner()
                 await self._decide(request)
 

@@ -201,6 +201,7 @@ class Circuits:
             self.known[name] = Circuit(state, self.changes, failures, until_s=until_s)
 
     def _enter(self, circuit: Circuit, state: CircuitState) -> None:
+        """Move a circuit to a new state, number that change, and reset its failures, successes and probes."""
         self.changes += 1
         circuit.state = state
         circuit.since = self.changes
@@ -210,6 +211,7 @@ class Circuits:
         circuit.probes.clear()
 
     def _add(self, name: str) -> Circuit:
+        """Start tracking a circuit, which begins closed."""
         if len(self.known) >= CIRCUITS_MAX:  # names can come from callers: forget half of them, closed ones first
             closed_first = sorted(self.known, key=lambda name: self.known[name].state is not CircuitState.CLOSED)
             self.known = {key: self.known[key] for key in closed_first[CIRCUITS_MAX // 2 :]}

@@ -61,7 +61,7 @@ class ProcessState:
         self.loops: dict[asyncio.AbstractEventLoop, WeakKeyDictionary[FunctionResilience, PolicyEnforcer]] = {}
 
     def find_enforcer(self, function: FunctionResilience) -> PolicyEnforcer:
-        """Return the enforcer of a function in the running event loop."""
+        """Return a function's enforcer for the running event loop. Create it on first use, and forget closed loops."""
         loop = asyncio.get_running_loop()
         enforcers = self.loops.get(loop)
         if enforcers is None:
@@ -150,6 +150,7 @@ class FunctionResilience:
                 self.measurements.durations.record((perf_counter_ns() - started_ns) // 1000)
 
     def _describe(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> PolicyCall:
+        """Wrap a call's arguments for the enforcer. A plain function has no workspace, caller or role."""
         cache_key = (args, *sorted(kwargs.items())) if self.policy.cache else None
         return PolicyCall("", "", "", (args, kwargs), cache_key=cache_key)
 

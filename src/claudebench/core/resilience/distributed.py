@@ -50,7 +50,7 @@ class DistributedStrategy:
 
     async def start(self) -> None:
         """Load the state of the circuits."""
-        self.dependencies.connection.has_checks = True
+        self.dependencies.connection.has_checks = True  # script calls now look for a `ScriptCheck` to run first
         await self._circuits.start()
 
     async def verify(self) -> None:

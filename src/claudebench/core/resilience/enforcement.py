@@ -225,7 +225,7 @@ class PolicyEnforcer:
         if cache is None and policy.cache:
             self.cache = ResultCache(policy.cache, clock)
         self.demands = CallDemands(name, policy, decides_first=self.cache is not None)  # equal calls share a result
-        self.deadline = CallDeadline(policy.timeout_s, self._time_out, clock) if policy.timeout_s else None
+        self.deadline = CallDeadline(policy.timeout_s, self._timeout_error, clock) if policy.timeout_s else None
         self._find_strategy = find_strategy
         self._changes = changes
         self._own_changes = own_changes if changes else None
@@ -246,7 +246,7 @@ class PolicyEnforcer:
             self._own_changes.record(call.caller)  # for the queries that follow in the same batch
         try:
             if self.policy.concurrency and self.running > self.policy.concurrency:
-                raise self._too_many_calls(self.policy.concurrency)
+                raise self._concurrency_error(self.policy.concurrency)
             demand = self.demands.find(call)
             if not (demand.quotas or demand.breaker):
                 return await self._run_admitted(call, function)
@@ -284,11 +284,12 @@ class PolicyEnforcer:
             return self.cache.get(call, function, self.deadline)
         return self.deadline.run(function) if self.deadline else function()
 
-    def _too_many_calls(self, limit: int) -> RateLimited:
+    def _concurrency_error(self, limit: int) -> RateLimited:
         message = f"{limit} calls of {self.name} are running; retry when one has ended"
         return RateLimited(message, retryAfterMs=RETRY_SOON_MS, reason="concurrency", limit=limit)
 
-    def _time_out(self) -> TimedOut:
+    def _timeout_error(self) -> TimedOut:
+        """Return the error for a timed-out call. If the store was silent, its reason is `store`: no circuit opens."""
         message = f"{self.name} was cancelled after {self.policy.timeout_s:g} s"
         reason = "timeout"
         if self._was_store_silent(self.policy.timeout_s or 0):

@@ -48,7 +48,7 @@ class HybridStrategy:
         self._deadline = CallDeadline(REPLY_WITHIN_S, TimeoutError, self._connection.running.now_s)
         self._store = StoreDecision(dependencies, scope.workspace, scope.local)
         self.quotas = scope.quotas
-        self._forget_at = max(QUOTAS_MIN, 2 * len(self.quotas))
+        self._forget_at_size = max(QUOTAS_MIN, 2 * len(self.quotas))
 
     @property
     def circuits(self) -> Circuits:
@@ -133,6 +133,7 @@ class HybridStrategy:
         return is_leased
 
     def _request(self, leased: LeasedQuota) -> None:
+        """Start leasing more calls of a quota from the store, in the background."""
         # The task starts after all calls of this turn of the event loop, so that it knows how many are waiting.
         leased.request = asyncio.create_task(self._lease(leased), name="lease calls")
 
@@ -156,7 +157,8 @@ class HybridStrategy:
             leased.request = None
 
     def _add(self, quota: Quota, now_s: float) -> LeasedQuota:
-        if len(self.quotas) >= self._forget_at:
+        """Start tracking a quota. If there are many, first forget the unused ones."""
+        if len(self.quotas) >= self._forget_at_size:
             self._forget(now_s)
         leased = self.quotas[quota] = LeasedQuota(quota)
         return leased
@@ -167,4 +169,4 @@ class HybridStrategy:
         used.sort(key=lambda leased: leased.full_at_s)
         self.quotas.clear()
         self.quotas.update({leased.quota: leased for leased in used[-QUOTAS_MAX // 2 :]})
-        self._forget_at = max(QUOTAS_MIN, 2 * len(self.quotas))
+        self._forget_at_size = max(QUOTAS_MIN, 2 * len(self.quotas))

@@ -97,7 +97,7 @@ class LeasedQuota:
             self.wake(self.calls)
 
     def wake(self, count: int, *, is_leased: bool = True) -> None:
-        """Wake the first waiting calls."""
+        """Wake up to `count` waiting calls, oldest first. `is_leased` is False if the store did not reply."""
         while count > 0 and self.waiters:
             waiter = self.waiters.popleft()
             if not waiter.done():  # its caller may have gone

@@ -90,7 +90,7 @@ class ActiveWorkspace:
             on_ready=self._set_ready,
             resume_switchover=resume_switchover,
         )
-        # It outlives the request that starts it, so it does not run in its context.
+        # The task outlives the request that starts it, so it must not inherit that request's context variables.
         self.task = asyncio.create_task(reconciler.run(), name=f"resilience of {self.name}", context=Context())
 
     def _make(self, dependencies: ResilienceDependencies, pattern: Pattern, _epoch: int) -> Strategy:
@@ -100,6 +100,7 @@ class ActiveWorkspace:
         return strategy
 
     def _set_ready(self, is_ready: bool) -> None:  # noqa: FBT001 - called by the reconciler
+        """Route calls to the most recently created strategy while it is ready, and otherwise directly to the store."""
         self.strategy = self._newest if is_ready else self._interim
 
 
@@ -120,7 +121,7 @@ class ResilienceService:
     workspaces: dict[str, ActiveWorkspace] = field(default_factory=dict)
     enforcers: dict[str, PolicyEnforcer] = field(default_factory=dict)  # by command
     own_changes: OwnChanges = field(default_factory=OwnChanges)
-    _others: ActiveWorkspace = field(default_factory=lambda: ActiveWorkspace(""))
+    _overflow_workspace: ActiveWorkspace = field(default_factory=lambda: ActiveWorkspace(""))
     _is_running: bool = False
 
     def make_enforcer(
@@ -151,7 +152,7 @@ class ResilienceService:
         return f"{command} {key}" if key in self.enforcers or key == STORE else key
 
     def find_strategy(self, workspace: str) -> ResilienceStrategy:
-        """Return the strategy that is in force in a workspace."""
+        """Return a workspace's current strategy. Mark the workspace as in use, which starts its strategy if needed."""
         active = self.workspaces.get(workspace) or self._add(workspace)
         if not active.has_calls:
             active.has_calls = True
@@ -186,17 +187,19 @@ class ResilienceService:
                 active.task.cancel()
 
     def _add(self, workspace: str) -> ActiveWorkspace:
+        """Track a workspace and start its strategy. Above `WORKSPACES_MAX`, return one shared stand-in instead."""
         if len(self.workspaces) >= WORKSPACES_MAX:
             _log_limit(
                 f"more than {WORKSPACES_MAX} workspaces are active, so the others share their rate limits",
                 workspace=workspace,
             )
-            return self._others
+            return self._overflow_workspace
         active = self.workspaces[workspace] = ActiveWorkspace(workspace)
         self._start(active)
         return active
 
     def _start(self, active: ActiveWorkspace) -> None:
+        """Start the reconciler that runs a workspace's strategy, unless it has one or the service is not running."""
         # A new reconciler must not join before the former one has left: `_on_stopped` starts it then.
         if self._is_running and active.task is None:
             self.start_workspace(active)

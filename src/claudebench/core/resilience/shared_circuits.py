@@ -110,11 +110,13 @@ class CircuitCopy:
         self._reload()
 
     def _check_expected(self) -> None:
+        """Reload the circuits if the change that `expect` waits for has still not been published."""
         self._expiry = None
         if self._expected > self.circuits.changes:
             self._reload()
 
     def _receive(self, message: bytes) -> None:
+        """Apply a published change, or queue it while the circuits are being loaded."""
         change = _decode_change(message)
         if self._waiting is None:
             self._apply(change)
@@ -130,6 +132,7 @@ class CircuitCopy:
             self._reload()
 
     def _set(self, change: CircuitChange) -> None:
+        """Write a circuit's new state to this copy, and to the local circuits that decide during a store outage."""
         until_s = self._local.clock() + change.left_ms / 1000
         for circuits in (self.circuits, self._local.circuits):
             circuits.replace(change.number, change.name, change.state, change.failures, until_s)
@@ -142,6 +145,7 @@ class CircuitCopy:
             self._loading = asyncio.create_task(self._load_until_current(), name="load circuits")
 
     async def _load_until_current(self) -> None:
+        """Load the circuits, with backoff, until the copy is current. Wait for the subscription, to miss no change."""
         backoff = ExponentialBackoff(LOAD_FIRST_S, LOAD_MAX_S)
         while True:
             if self._pubsub.is_subscribed(self._channel):
@@ -281,6 +285,7 @@ class SharedCircuits:
             self._send(Permit(name, breaker, admission.change, admission.probe), breaker, CallResult.IGNORED)
 
     def _send(self, permit: Permit, breaker: Breaker, result: CallResult) -> None:
+        """Send a call's result to the store without waiting. If it cannot be sent, count it in this process."""
         try:
             self._store.report(self._workspace, permit, breaker, result).add_done_callback(self._receive_reply)
         except ClaudeBenchError:
@@ -288,6 +293,7 @@ class SharedCircuits:
             self._local.report(permit, result)
 
     def _receive_reply(self, reply: asyncio.Future[int]) -> None:
+        """Handle the reply to a report: expect its change to be published, or mark the store as unavailable."""
         if reply.cancelled() or reply.exception():
             self._copy.set_store_unavailable()
         else:

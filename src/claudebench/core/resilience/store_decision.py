@@ -85,7 +85,7 @@ def encode_demand(demand: Demand, *, is_probe: bool = False) -> bytes:
 
 
 def raise_refusal(demand: Demand, error: BaseException | None) -> None:
-    """Raise the error for the caller if the script `admit` refused the call."""
+    """If `error` is a refusal by the script `admit`, raise it as a rate limit or open circuit. Ignore other errors."""
     if isinstance(error, ClaudeBenchError) and "refused" in error.data:
         name = str(error.data["refused"])
         wait_s = int(str(error.data["retryAfterMs"])) / 1000

@@ -60,7 +60,7 @@ class Witness(ChangeObserver):
         self._servers = servers
         self._connection = connection
         self._server = server
-        self._skip = 0 if is_embedded else SKIPPED  # the file has all numbers of an embedded store
+        self._numbers_to_skip = 0 if is_embedded else SKIPPED  # the file has all numbers of an embedded store
         self._wait_ms = 0 if is_embedded else CONFIRM_WITHIN_MS
         self._known = {NO_WORKSPACE, *file.entries}
         self._unsettled: set[str] = set()  # the workspaces that must be checked again
@@ -81,11 +81,11 @@ class Witness(ChangeObserver):
             self._doubted_until_s[primary.run_id, primary.promotion] = monotonic() + doubt_s
             primary.witness = self
             self._connection.witness = self
-        usual_skip = self._skip
+        usual_skip = self._numbers_to_skip
         if not self._file.is_original:  # a new or copied file may lack numbers that were issued
-            self._skip = SKIPPED
+            self._numbers_to_skip = SKIPPED
         await self._check_due()
-        self._skip = usual_skip
+        self._numbers_to_skip = usual_skip
 
     async def run(self) -> None:
         """Check the workspaces again after a reconnect, a move, or the end of another server, until cancelled."""
@@ -107,6 +107,8 @@ class Witness(ChangeObserver):
         servers = self._servers()
         position = entry.position if entry else b""
         number = entry.number if entry else 0
+        # A new store process may have lost writes that this server cannot know of, if other servers write too or the
+        # process was a replica. For `DOUBT_S` after it is first seen, the script then skips numbers as a precaution.
         doubt_s = DOUBT_S if len(servers) > 1 or primary.promotion else 0
         doubted_until_s = self._doubted_until_s.setdefault((run, primary.promotion), monotonic() + doubt_s)
         is_doubted = doubted_until_s > monotonic()
@@ -114,12 +116,13 @@ class Witness(ChangeObserver):
         arguments = (self._file.writer, self._server, run, runs, " ".join(servers), position, number)
         reply = primary.command(
             *("EVAL", CHECK.text, 1, prefix(workspace), *Origin(workspace).script_arguments),  # never NOSCRIPT
-            *(*arguments, self._skip, self._wait_ms, int(is_doubted), primary.promotion),
+            *(*arguments, self._numbers_to_skip, self._wait_ms, int(is_doubted), primary.promotion),
         )
         reply.add_done_callback(partial(self._on_checked, primary, workspace, position))
         return reply
 
     def check_again(self) -> None:
+        """Make the next round of `run` check every known workspace."""
         self._unsettled.update(self._known)
 
     def observe(self, changes: deque[tuple[str, asyncio.Future[Any]]]) -> None:
@@ -183,7 +186,10 @@ class Witness(ChangeObserver):
                 self._connection.run(ADD, NO_WORKSPACE, workspace).add_done_callback(asyncio.Future.exception)
 
     async def _check_due(self) -> None:
-        """Check the unsettled workspaces; after a reconnect or the end of another server, check all."""
+        """Check the workspaces whose last check was inconclusive, and keep the server awake while any remain.
+
+        After a reconnect or the end of another server, check all workspaces.
+        """
         generation = self._connection.generation
         servers = set(self._servers())
         if generation != self._generation or self._former_servers - servers:

@@ -39,9 +39,9 @@ class WitnessEntry:
     offset: int
     position: bytes = b""
     number: int = 0
-    synced_number: int = 0
-    block: int = BLOCK_MIN
-    reserved_s: float = 0.0
+    synced_number: int = 0  # the highest `number` that is known to be on disk
+    block: int = BLOCK_MIN  # how many numbers are reserved ahead
+    reserved_s: float = 0.0  # when the last block was reserved
     syncing: asyncio.Future[None] | None = None
 
 
@@ -49,11 +49,12 @@ class WitnessFile:
     """An open witness file, with one entry for each workspace.
 
     `writer` identifies the file in the store. It is replaced if the file may have missed changes. `is_original` is
-    False for a new or copied file.
+    False for a new or copied file. `was_interrupted` means that the previous server did not close the file, and its
+    last writes may be missing, for example after a power loss.
     """
 
     def __init__(self, path: Path, *, must_sync: bool, is_store_synced: bool = False) -> None:
-        """Open and lock the file. If another server of the directory has it, this one keeps its own in memory."""
+        """Open, lock and read the file. If another server holds the lock, keep the entries only in memory."""
         self._must_sync = must_sync
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.path: Path | None = path
@@ -83,6 +84,7 @@ class WitnessFile:
         self._write_header(EXACT if is_store_synced else _boot_id())
 
     def close(self) -> None:
+        """Flush the file, mark it as complete so that it can be trusted after a reboot, and close it."""
         self._sync()  # the entries must be on disk before the header declares them exact
         self._write_header(EXACT)
         os.close(self._fd)
@@ -123,6 +125,7 @@ class WitnessFile:
             await asyncio.shield(entry.syncing)
 
     async def _sync_number(self, entry: WitnessEntry) -> None:
+        """Flush the file in a thread, and record that the numbers reserved before the flush are on disk."""
         number = entry.number
         await asyncio.to_thread(self._sync)
         entry.synced_number = max(entry.synced_number, number)
@@ -144,6 +147,7 @@ class WitnessFile:
 
 
 def _boot_id() -> str:
+    """Return a text that changes whenever this machine reboots."""
     with suppress(OSError):
         return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
     import psutil  # noqa: PLC0415 - 15 ms of CPU, and Linux does not need it

@@ -154,7 +154,7 @@ class Context:
     """
 
     __slots__ = (
-        "_changes", "_is_waiting", "_runner", "caller", "fingerprint", "has_changed", "identity", "metadata",
+        "_is_waiting", "_keys_used", "_runner", "caller", "fingerprint", "has_changed", "identity", "metadata",
         "position", "waited_ns", "workspace",
     )  # fmt: skip
 
@@ -164,11 +164,11 @@ class Context:
         self.workspace = caller.workspace
         self.identity = caller.identity
         self.metadata = caller.metadata  # of the request, such as the instance id
-        self.position = ""
+        self.position = ""  # the log position of the call's latest event
         self.has_changed = False
-        self.fingerprint = b""
+        self.fingerprint = b""  # a hash of the call; set only for a change with an idempotency key
         self.waited_ns = 0  # the time spent in `wait`
-        self._changes = 0
+        self._keys_used = 0  # how many idempotency keys `_next_key` has returned
         self._is_waiting = False
 
     @property
@@ -233,7 +233,10 @@ class Context:
         await self.wait(asyncio.get_running_loop().create_future(), seconds)
 
     def origin(self, actor: str = "") -> Origin:
-        """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id."""
+        """Return the origin of the next change, for a store method; `actor` defaults to the caller's instance id.
+
+        If the request has an idempotency key, each call of this method derives a new one, so call it once per change.
+        """
         metadata = self.metadata
         who = self.identity
         idempotency = None
@@ -260,13 +263,13 @@ class Context:
     def _next_key(self) -> str:
         """Return the idempotency key of the next change: the caller's key first, then `key#1`, `key#2`."""
         key = self.metadata.idempotency_key
-        number = self._changes
-        self._changes += 1
+        number = self._keys_used
+        self._keys_used += 1
         return f"{key}#{number}" if number else key
 
     def begin_attempt(self) -> None:
         """Use the idempotency keys again from the first one, because a repeated handler makes the same changes."""
-        self._changes = 0
+        self._keys_used = 0
 
     def record_change(self, change: Change[T]) -> T:
         """Store the position of a change in the reply, and return the result of the change."""
@@ -305,6 +308,7 @@ class Context:
         return await asyncio.gather(*(self._call_or_error(*arguments) for arguments in prepared))
 
     async def _call_or_error(self, command: str, params: bytes, caller: Caller, turn: BatchTurn) -> Any:
+        """Run one command of `call_many`, and return its result or error. Even a refused call ends its turn."""
         try:
             return await self._call(command, params, caller)
         except ClaudeBenchError as error:

@@ -162,6 +162,8 @@ def check_text(body: bytes) -> None:
 
 
 def _check_text_fully(body: bytes) -> None:
+    """Raise `InvalidParams` for a duplicate key or a NUL character. This is the slow, exact path of `check_text`."""
+
     def check(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         members = dict(pairs)
         if len(members) != len(pairs):
@@ -234,7 +236,8 @@ def read_metadata(members: dict[str, str], labels: Mapping[str, str] = NO_LABELS
 
 
 def _decode_error(body: bytes, error: msgspec.DecodeError) -> ClaudeBenchError:
-    # The standard library accepts lone surrogates, so what it can read has one.
+    """Return the API error for a body that msgspec could not decode: invalid JSON, or a lone surrogate."""
+    # Unlike msgspec, the standard library accepts lone surrogates. If it can parse the body, that was the cause.
     try:
         json.loads(body.decode(), parse_constant=_reject_constant)
     except (ValueError, RecursionError):

@@ -57,6 +57,7 @@ _decode = msgspec.json.Decoder(_Subject).decode
 
 
 def encode_subject(frame: Frame) -> bytes:
+    """Encode an event as a line with only its subject, which is what `SubjectSink.write` reads."""
     return f"{_decode(frame.json).subject}\n".encode()
 
 
@@ -109,7 +110,7 @@ class EventWaits:
         self._tailer = tailer
         self._sinks: dict[tuple[str, TypeFilter], SubjectSink] = {}
         self._joining = asyncio.Lock()
-        self._count = 0
+        self._waiting_calls = 0
         self._is_stopping = False
 
     async def wait(self, context: Context, awaited: AwaitedState[T], wait_s: float) -> T:
@@ -123,10 +124,10 @@ class EventWaits:
         """
         if wait_s <= 0:
             return await awaited.read()
-        if self._count >= CALLS_MAX:
+        if self._waiting_calls >= CALLS_MAX:
             raise LimitReached("too many calls wait; repeat the call later", reason="waiting", limit=CALLS_MAX)
         end_s = monotonic() + wait_s
-        self._count += 1
+        self._waiting_calls += 1
         try:
             sink = await self._listen(context.workspace, awaited.types)
             with context.begin_wait(awaited.name):
@@ -140,7 +141,7 @@ class EventWaits:
                     if context.is_closed:  # without another try, whose result would be lost
                         return state
         finally:
-            self._count -= 1
+            self._waiting_calls -= 1
             linger_s = LINGER_S if len(self._sinks) <= LISTENERS_KEPT else 0.0
             key = (context.workspace, awaited.types)
             asyncio.get_running_loop().call_later(linger_s, self._leave_if_unused, key, linger_s)
@@ -152,6 +153,7 @@ class EventWaits:
             sink.wake_all()
 
     async def _listen(self, workspace: str, types: TypeFilter) -> SubjectSink:
+        """Return the sink that all waits for these event types share, and join the workspace's feed on first use."""
         async with self._joining:
             sink = self._sinks.get((workspace, types))
             if sink is None:
@@ -161,6 +163,7 @@ class EventWaits:
             return sink
 
     def _leave_if_unused(self, key: tuple[str, TypeFilter], linger_s: float) -> None:
+        """Remove a sink from the feed if no call has used it for `linger_s` seconds."""
         sink = self._sinks.get(key)
         if sink and sink.listener and not sink.calls and monotonic() - sink.used_s >= linger_s:
             del self._sinks[key]

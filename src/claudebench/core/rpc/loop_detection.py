@@ -74,6 +74,7 @@ class RecentCalls:
         calls.append(call)
 
     def remove(self, key: int, call: TimedCall) -> None:
+        """Stop counting a call, because it turned out to change nothing."""
         if key in self._calls:
             self._calls[key] = [other for other in self._calls[key] if other is not call]
 

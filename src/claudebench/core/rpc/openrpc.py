@@ -104,6 +104,7 @@ def _servers() -> list[Json]:
 
 
 def _method(command: CommandSpec, request: Json, result: Json, docs: CommandDocs) -> Json:
+    """Return a command's OpenRPC method object, given the JSON Schemas of its request and result."""
     return {
         "name": command.name,
         "summary": command.summary,
@@ -135,6 +136,7 @@ def _params(schema: Json) -> Iterator[Json]:
 
 
 def _errors(command: CommandSpec, own_errors: tuple[type[ClaudeBenchError], ...]) -> Iterable[type[ClaudeBenchError]]:
+    """Return all errors that a command can return, in the order of `API_ERRORS`."""
     possible = {*COMMON_ERRORS, *own_errors}
     if command.changes:
         possible.update(CHANGE_ERRORS)

@@ -46,7 +46,7 @@ class BoundCommand:
         return msgspec.json.Decoder(self.command.input).decode
 
     def call(self, request: Any, context: Context) -> Awaitable[Any]:
-        """Call the handler."""
+        """Call the handler with its dependencies. Each attempt starts again with the call's first idempotency key."""
         context.begin_attempt()
         if self.after is None:
             return self.function(request, *self.before)
@@ -114,6 +114,7 @@ class HandlerRegistry:
 
 
 def _bind(command: CommandSpec, services: Mapping[type, Any]) -> BoundCommand:
+    """Look up the services for a handler's parameters, and create the command's metrics and policy enforcer."""
     dependencies = command.dependencies
     types = list(dependencies.values())
     for name, type_ in dependencies.items():

@@ -113,6 +113,7 @@ class SecurityEventRecorder:
         self._callers: dict[_ThrottleKey, _CallerThrottle] = {}
 
     def record_denied_request(self, error: ClaudeBenchError, kind: str, address: str, path: str) -> None:
+        """Record an HTTP request that was denied before it reached a command. `kind` is the cause, such as `token`."""
         # Not the workspace of the path: the caller has no access to it.
         event = SecurityEvent("security.access_denied", self._workspace, address, kind, error.code, error.message, path)
         self.record(replace(event, trace=TraceContext(address=address)))
@@ -185,6 +186,10 @@ class SecurityEventRecorder:
             self._send(last, kinds, key.caller)
 
     def _send(self, event: SecurityEvent, kinds: Counter[str], caller: str = "") -> asyncio.Future[bool]:
+        """Write one event for all requests counted in `kinds`, with the details of `event`.
+
+        `caller` matters only if it is `OTHERS`, the counter that callers beyond `CALLERS_MAX` share.
+        """
         trace = event.trace
         name = (event.trace.person or UNKNOWN) if self.is_shared() else event.caller
         if caller == OTHERS:  # the event covers several callers, so it must not name the last one

@@ -133,6 +133,7 @@ def _may_be(type_: Any, first_byte: bytes, value: Raw) -> bool:
 
 
 def _check_struct(value: Raw, type_: Any, path: str) -> Iterator[Issue]:
+    """Yield the issues of a JSON object that should be a struct: its invalid, unknown and missing fields."""
     members = _decode(value, type=dict[str, Raw])
     config = (get_origin(type_) or type_).__struct_config__
     fields = {field.encode_name: field for field in msgspec.structs.fields(type_)}
@@ -154,6 +155,7 @@ def _unknown_field(name: str, path: str, fields: Iterable[str]) -> Issue:
 
 
 def _check_dict(value: Raw, types: tuple[Any, ...], path: str) -> Iterator[Issue]:
+    """Yield the issues of a JSON object's keys and values. `types` holds the key type and the value type."""
     key_type, value_type = types
     any_dict = dict[key_type, Any]  # type: ignore[valid-type]
     for key, member in islice(_decode(value, type=dict[str, Raw]).items(), ITEMS_MAX):
@@ -164,6 +166,7 @@ def _check_dict(value: Raw, types: tuple[Any, ...], path: str) -> Iterator[Issue
 
 
 def _check_length(value: Raw, type_: Any, bounds: tuple[Any, ...], path: str) -> Iterator[Issue]:
+    """Yield an issue if a list or object has fewer or more members than the annotations in `bounds` allow."""
     if not bounds:
         return
     bounded: Any = Annotated[(type_, *bounds)]
@@ -211,6 +214,7 @@ def _locate_issue(error: str, path: str, value: bytes | Raw, type_: Any) -> Issu
 
 
 def _split(error: str) -> re.Match[str]:
+    """Split a msgspec error into the groups `message` and `path`. The path is None if the error names none."""
     parts = _DECODER_ERROR.match(error)
     assert parts
     return parts
@@ -285,6 +289,7 @@ def _describe_member(info: inspect.Type) -> str:
 
 
 def _describe_bounds(info: inspect.Type) -> Iterator[str]:
+    """Yield phrases for a type's bounds, such as ` from 1 to 100` or ` of at most 64 characters`."""
     for min_name, max_name, units in BOUNDS:
         low = getattr(info, min_name, None)
         high = getattr(info, max_name, None)

@@ -89,6 +89,7 @@ class StoreAddress:
 
     @classmethod
     def _from_tcp_url(cls, parts: SplitResult) -> StoreAddress:
+        """Parse a plain, Sentinel or Cluster URL without its query. `from_url` handles `ValueError` and `KeyError`."""
         scheme, _, suffix = parts.scheme.partition("+")
         kind = KINDS[suffix]
         path = parts.path.strip("/")

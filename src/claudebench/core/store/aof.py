@@ -100,6 +100,7 @@ def _find_end(path: Path, file: BinaryIO) -> int | None:
 
 
 def _end_without_zeros(content: mmap.mmap) -> int:
+    """Return the length of the content without its trailing zero bytes."""
     end = len(content)
     while end:
         start = max(0, end - CHUNK)

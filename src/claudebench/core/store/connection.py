@@ -7,7 +7,7 @@
 - A store may have lost its latest changes, so `witness` checks a workspace before its first change on a socket.
 - If the oldest call has no reply after `timeout_s`, new calls fail at once until the store replies. After
   `silence_max_s` without a reply, the socket is replaced.
-- It leads only to a primary. If that has become a replica, all sockets of the address are opened again.
+- It connects only to a primary. If that has become a replica, all sockets of the address are opened again.
 """
 
 from __future__ import annotations
@@ -126,9 +126,9 @@ class Connection:
         self.has_checks = False  # whether a ScriptCheck was ever set; the lookup takes 0.1 us
         self.is_disk_low: Callable[[], bool] = lambda: False
         self.on_full_disk: Callable[[], None] = lambda: None
-        self.on_change: Callable[[str], object] = str
+        self.on_change: Callable[[str], object] = str  # called with the workspace before each change is sent
         self.witness = ChangeObserver()
-        self._changes: deque[tuple[str, asyncio.Future[Any]]] = deque()
+        self._changes: deque[tuple[str, asyncio.Future[Any]]] = deque()  # (workspace, reply) that `witness` must see
         self.checked: set[str] = set()  # the workspaces that `witness` has checked on this socket
 
     @property
@@ -320,7 +320,7 @@ class Connection:
     async def prepare_scripts(self) -> None:
         """Assemble the texts of all scripts in advance, pausing in between, so that no call has to wait for this."""
         for script in self.scripts:
-            assert script.texts
+            assert script.texts  # reading the property assembles and caches them
             await asyncio.sleep(PREPARE_EVERY_S)
 
     def command(self, *command: Argument) -> asyncio.Future[Any]:
@@ -328,6 +328,7 @@ class Connection:
         return self._usable_protocol().send(command)
 
     def _usable_protocol(self) -> RespProtocol:
+        """Return the socket for a new call. Raise `Unavailable` if the store is down or too many calls wait."""
         protocol = self._protocol
         if protocol is None or protocol.is_unresponsive:
             raise Unavailable("the store does not reply", retryAfterMs=RETRY_AFTER_MS, reason="store")
@@ -336,6 +337,7 @@ class Connection:
         return protocol
 
     async def _keep_connected(self) -> None:
+        """Connect, and reconnect with backoff, until cancelled. Wrong settings are fatal until the first connection."""
         backoff = ExponentialBackoff(RECONNECT_FIRST_S, RECONNECT_MAX_S)
         while True:
             try:
@@ -351,6 +353,7 @@ class Connection:
             await backoff.wait()
 
     async def _connect(self) -> RespProtocol:
+        """Open a socket that is ready for calls, and record which store process it leads to."""
         protocol = self._new_protocol()
         try:
             async with asyncio.timeout(self._timeout_ns / 1e9):
@@ -371,6 +374,7 @@ class Connection:
         )
 
     def _on_error_reply(self, text: str) -> None:
+        """React to an error reply that means a full disk, a moved Cluster slot, or a primary that became a replica."""
         if text.startswith("MISCONF"):
             self.on_full_disk()
         elif text.startswith("MOVED"):  # the workspace may come back from another shard
@@ -379,7 +383,10 @@ class Connection:
             asyncio.get_running_loop().call_soon(self.address.close_sockets)
 
     async def _open_confirmations(self, protocol: RespProtocol, info: dict[str, str]) -> Confirmations:
-        """Open the second socket. Both end together, so a new primary never confirms a write to the old one."""
+        """Open a second socket to the primary, on which `WAIT` blocks until replicas have a change.
+
+        Both sockets close together, so a new primary never confirms a write to the old one.
+        """
         second = self._new_protocol()
         protocol.closed.add_done_callback(lambda _: second.abort())
         second.closed.add_done_callback(lambda _: protocol.abort())
@@ -395,6 +402,7 @@ class Connection:
         return info
 
     async def _open_socket(self, protocol: RespProtocol, address: StoreAddress) -> dict[str, str]:
+        """Connect a socket, log in, and return its `INFO`. Raise `SettingsError` for a wrong login or kind of node."""
         await address.connect(protocol)
         try:
             for command in self.address.handshake_commands():

@@ -159,9 +159,11 @@ class DataDir:
             return None
 
     def set_store_socket(self, socket: Path) -> None:
+        """Write a store's socket to the lock file, which clears the previous store's pid and run id."""
         self.update_lock_file(store=asdict(StoreProcess(str(socket))))
 
     def set_store_process(self, pid: int, run_id: str | None = None) -> None:
+        """Add the store's pid and run id to the lock file, so that the next server can adopt it after a crash."""
         assert self.store_process, "call set_store_socket first"
         self.update_lock_file(store=asdict(replace(self.store_process, pid=pid, run_id=run_id)))
 
@@ -248,6 +250,7 @@ class DataDir:
         return f"printf 'file %s seq %s type %s\\n' {values} > {shlex.quote(str(folder / MANIFEST))}"
 
     def _missing_files(self) -> list[str]:
+        """Return the missing files that the append-only manifest lists, or the manifest itself if it was lost."""
         folder = self.path / APPEND_ONLY
         try:
             lines = (folder / MANIFEST).read_text(errors="replace").splitlines()
@@ -314,6 +317,7 @@ def _in_use_message(path: Path, holder: dict[str, Any]) -> str:
 
 
 def _file_number(path: Path) -> int:
+    """Return an append-only file's sequence number: 3 for `appendonly.aof.3.incr.aof`."""
     return int("".join(filter(str.isdigit, path.name)) or 0)
 
 

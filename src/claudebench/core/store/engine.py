@@ -173,6 +173,7 @@ def _bundled() -> Path | None:
 
 
 def _check_hash(path: Path) -> None:
+    """Raise `IncompatibleStore` if the bundled Valkey binary does not have its pinned SHA-256 hash."""
     if path.parent.parent.name != "_binaries" or not path.is_file():  # removed, or a link to a program of the user
         return
     if hashlib.sha256(path.read_bytes()).hexdigest() != BUNDLED_HASHES.get(path.parent.name):

@@ -75,6 +75,7 @@ class FsyncThread:
         self._sync()
 
     def _sync(self) -> None:
+        """Flush all append-only files. If that succeeds, the writes up to now no longer count for `behind_s`."""
         started_s = monotonic()
         try:
             paths = list(self._folder.glob("*.incr.aof"))
@@ -91,6 +92,7 @@ class FsyncThread:
             self._synced_until_s = started_s
 
     def _sync_file(self, path: Path) -> None:
+        """Flush one file to disk, unless its inode and size are the same as at its last flush."""
         fd = os.open(path, os.O_RDONLY)
         try:
             stat = os.fstat(fd)

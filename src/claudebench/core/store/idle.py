@@ -35,8 +35,8 @@ class IdleState:
         self._woken = asyncio.Event()
         self._woken_s = monotonic()
         self._busy_until_s = self._woken_s
-        self._unchanged_s = (0.0, 0.0)  # the latest idle period, from the last write before it
-        self._version: tuple[str | None, ...] = ()
+        self._unchanged_s = (0.0, 0.0)  # the start and end of the latest period that is known to have had no write
+        self._version: tuple[str | None, ...] = ()  # the last `INFO` values that a write, error or restart changes
         self._clock_offset_s = 0.0
 
     def wake(self, for_s: float = 0.0) -> None:

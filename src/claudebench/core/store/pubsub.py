@@ -86,11 +86,11 @@ class PubSub:
         backoff = ExponentialBackoff(RECONNECT_FIRST_S, RECONNECT_MAX_S)
         while True:
             with suppress(OSError, TimeoutError, hiredis.HiredisError, ClaudeBenchError):
-                await self._connect()
+                await self._connect_and_receive()
                 backoff.reset()
             await backoff.wait()
 
-    async def _connect(self) -> None:
+    async def _connect_and_receive(self) -> None:
         """Connect, subscribe, and receive messages until the socket is lost. Then notify the subscribers."""
         address = self._address
         socket = _PubSubProtocol(self._dispatch)
@@ -117,6 +117,7 @@ class PubSub:
             await asyncio.wait((socket.closed,), timeout=PING_EVERY_S)
 
     def _dispatch(self, reply: Any) -> None:
+        """Pass a published message to its channel's handler, or mark a subscription as confirmed."""
         match reply:
             case [b"message", bytes(channel), bytes(data)]:
                 if on_message := self._handlers.get(channel):

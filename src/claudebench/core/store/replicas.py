@@ -58,6 +58,7 @@ class Confirmations:
         return held
 
     def _on_reply(self, held: asyncio.Future[Any], workspace: str, reply: asyncio.Future[Any]) -> None:
+        """Queue a reply that has arrived for the next `WAIT`. `held` is the future that the caller waits for."""
         error = reply.exception()
         if isinstance(error, ClaudeBenchError) and (isinstance(error, Unavailable) or error.outcome == "unknown"):
             self._settle(reply, held, is_confirmed=True)  # there is nothing to confirm

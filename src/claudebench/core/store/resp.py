@@ -86,6 +86,7 @@ class RunningClock:
         self.at_tick_s = 0.0
 
     def tick(self) -> None:
+        """Advance the clock by the time since the last tick, but by at most `TURN_MAX_S`."""
         self.at_tick_s = self.now_s()
         self._ticked_s = self._clock()
 
@@ -106,7 +107,7 @@ class PendingCall(msgspec.Struct, eq=False):
     eval_arguments: CommandArguments
     span: Span | NoSpan = NO_SPAN
     running_s: float = 0.0  # when it was sent, by the `RunningClock`
-    refusal: hiredis.ReplyError | None = None  # of its function; the call then only looks for a stored reply
+    refusal: hiredis.ReplyError | None = None  # a full store's error, returned if `_resend` finds no stored reply
 
 
 class StoreSocket(asyncio.Protocol):
@@ -156,12 +157,12 @@ class RespProtocol(StoreSocket):
         self.on_replies: Callable[[], object] = tuple  # runs before the callers of these replies continue
         self.calls: deque[PendingCall] = deque()
         self.is_unresponsive = False
-        self.silent_checks = 0  # since the last reply, while a call waited; the socket is read between two of them
+        self.silent_checks = 0  # how often `_check_timeouts` has found a waiting call since the last reply
         self._timeout_ns = timeout_ns
         self._silence_max_ns = silence_max_ns
         self._last_reply_ns = 0
         self._silent_since_ns = 0  # set while the first replies after a silence are read
-        self._silent_until_ns = perf_counter_ns()  # before the connection, too
+        self._silent_until_ns = perf_counter_ns()  # the end of the last silence; being disconnected counts as one
         self._buffer: list[bytes] = []
         self._sent_scripts: set[str] = set()  # their hashes
         self._functions: dict[ScriptText, str] = {}  # the names of those that are loaded
@@ -258,6 +259,7 @@ class RespProtocol(StoreSocket):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
+        """Complete the oldest calls with the replies in `data`. If they were overdue, record the store's silence."""
         self.is_unresponsive = False
         self.silent_checks = 0
         self._reader.feed(data)
@@ -349,11 +351,12 @@ class RespProtocol(StoreSocket):
             self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
 
     def _close(self) -> None:
+        """Fail all waiting calls: with the outcome `unknown` if they were sent, or `not_done` if still buffered."""
         if self._timeout_handle:
             self._timeout_handle.cancel()
         for load in self._loads.values():
             load.cancel()
-        unsent = len(self._buffer)
+        unsent = len(self._buffer)  # the buffer has one entry for each of the newest calls
         sent = len(self.calls) - unsent
         for index, call in enumerate(self.calls):
             outcome: Outcome = "unknown" if index < sent else "not_done"

@@ -95,6 +95,7 @@ class LuaSource:
         return chunks
 
     def _validate(self) -> None:
+        """Raise `ScriptError` for a missing title, too many lines, a forbidden command, or a wrong `KEYS` header."""
         if self.name not in self.header:
             raise ScriptError(f"{self.name}.lua must begin with '-- {self.name}: purpose'")
         if len(self.text.splitlines()) > LINES_MAX:
@@ -220,9 +221,9 @@ class LuaScript:
     def __init__(self, package: str, name: str, *, is_confirmed: bool = True, is_frequent: bool = False) -> None:
         """Load `scripts/<name>.lua` of `package`.
 
-        Without `is_confirmed`, its changes never wait for replicas. That is for what each tool call of an agent writes.
-        With `is_frequent`, its texts have a `function`. That is for scripts that write and include many parts: the
-        store counts each call of a function as a write, and keeps its code with the data.
+        With `is_confirmed=False`, its changes never wait for replicas. Use that for writes on every agent tool call.
+        With `is_frequent`, it is also loaded as a Redis function. Use that only for scripts that write and include many
+        parts, because the store counts each call of a function as a write, and keeps its code with the data.
 
         Raises:
             ScriptError: the file is invalid.
@@ -246,6 +247,7 @@ class LuaScript:
         return script
 
     def _load(self, domain: str, source: LuaSource, own_parts: str) -> None:
+        """Set the attributes from the header. `own_parts` is the folder that is searched first for included parts."""
         self._source = source
         self._own_parts = own_parts
         self.domain = domain
@@ -254,6 +256,8 @@ class LuaScript:
         self.replaces = source.header.get("Assessment")
         self.argv = source.header_words("ARGV")
         self.variadic = self.argv[-1:] == ["..."]
+        # By convention, a script that changes data begins with `Origin.script_arguments`. It counts as adding data
+        # (`grows`), which a nearly full disk forbids, unless it may also run while the memory is full.
         self.changes = self.argv[:3] == ["given_ms", "actor", "meta"]
         self.grows = self.changes and "allow-oom" not in source.header_words("flags")
         self.latency = Histogram()
@@ -271,6 +275,7 @@ class LuaScript:
         return self._make_text(is_keyed=True) if self.changes else None
 
     def _make_text(self, *, is_keyed: bool) -> ScriptText:
+        """Assemble the script with its parts and flags. A frequent script also gets its Redis function."""
         chunks = _assemble(self._source, self._own_parts, keyed=is_keyed)
         flags = self._source.header_words("flags")
         shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
@@ -339,6 +344,7 @@ def _defined_names(line: str) -> list[str]:
 
 
 def _function_body(lines: Iterator[str]) -> Iterator[str]:
+    """Consume and yield lines up to and including the first unindented `end`, which closes a top-level block."""
     for line in lines:
         yield line
         if line == "end":
@@ -346,7 +352,7 @@ def _function_body(lines: Iterator[str]) -> Iterator[str]:
 
 
 def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[LuaChunk]:
-    """Return the parts `names` and the parts that they use, without those in `defined`."""
+    """Return the parts `names` and the parts that they use. Skip those in `defined`, and add the others to it."""
     chunks: list[LuaChunk] = []
     for name in names:
         if name in defined:

@@ -39,7 +39,9 @@ class ScriptCheck:
         return error if isinstance(error, ClaudeBenchError) and "refused" in error.data else None
 
     def is_due(self, workspace: str) -> bool:
-        """Return whether the check is part of the next call of a script in this workspace.
+        """Return whether the check must run with the script that is being called: the task's first in this workspace.
+
+        If the task's first script is still waiting for its reply, this also sets `is_sequential` to False.
 
         Raises:
             ClaudeBenchError: the check has returned this error.

@@ -72,8 +72,8 @@ class EmbeddedStore:
         self.restarts = 0
         self._engine = engine
         self._running_engine = engine
-        self._process: asyncio.subprocess.Process | None = None
-        self._orphan: psutil.Process | None = None
+        self._process: asyncio.subprocess.Process | None = None  # the store, if this server started it
+        self._orphan: psutil.Process | None = None  # the store, if it was adopted from a killed server
         self._restart_task: asyncio.Task[None] | None = None
         self._fsync_thread: FsyncThread | None = None
         self.reserve = DiskReserve(data_dir.path)
@@ -131,6 +131,7 @@ class EmbeddedStore:
             raise
 
     async def _stop(self) -> None:
+        """Stop the store and remove it from the lock file. Raise `Unavailable` if it could not write all changes."""
         if self._restart_task:
             self._restart_task.cancel()
             await asyncio.wait([self._restart_task])
@@ -162,6 +163,7 @@ class EmbeddedStore:
         return not await self._has_unwritten_data()
 
     async def _has_unwritten_data(self) -> bool:
+        """Return whether the store's last write to its append-only file failed; False if it cannot be reached."""
         try:
             (info,) = await send_commands(self.socket_path, ("INFO", "persistence"))
         except OSError:
@@ -211,12 +213,14 @@ class EmbeddedStore:
         logger.warning("adopted store %d (%s) of a server that was killed", self.pid, orphan.engine)
 
     async def _start_new(self, engine: StoreEngine) -> None:
+        """Check that no data file is missing, forget the previous store process, and start one on a new socket."""
         self.data_dir.check_complete()
         self.data_dir.clear_store()
         self.socket_path = self.data_dir.new_socket_path()
         await self._start(engine)
 
     async def _start(self, engine: StoreEngine) -> None:
+        """Cut an incomplete end off the data, start the process, record it in the lock file, and wait for it."""
         self.data_dir.check_engine(engine)
         self.data_dir.cut_incomplete_end()
         self.data_dir.set_store_socket(self.socket_path)
@@ -255,6 +259,7 @@ class EmbeddedStore:
                 raise
 
     def _write_config(self) -> Path:
+        """Write `store.conf` and return its path. Also create the private folder for the append-only files."""
         path = self.data_dir.path / "store.conf"
         text = render_config(self.socket_path, self.data_dir.path, self.durability, self.max_memory)
         path.write_text(text, encoding="utf-8", errors="surrogateescape")
@@ -266,6 +271,7 @@ class EmbeddedStore:
         return self.data_dir.path / "store.log"
 
     def _open_log(self) -> int:
+        """Open the store's log for appending, and return the file descriptor. Rotate a large log first."""
         with suppress(FileNotFoundError):
             if self._log_path.stat().st_size > LOG_BYTES_MAX:
                 self._log_path.replace(self._log_path.with_suffix(".log.1"))
@@ -291,6 +297,7 @@ class EmbeddedStore:
             self.data_dir.set_store_process(self.pid, store.run_id)
 
     async def _is_ready(self, on_loading: Callable[[], None]) -> bool:
+        """Return whether the store answers `PING`. Call `on_loading` if it is still loading its data."""
         try:
             (reply,) = await send_commands(self.socket_path, ("PING",))
         except OSError:
@@ -315,12 +322,14 @@ class EmbeddedStore:
         return self._process.returncode is None if self._process else self.data_dir.is_store_running()
 
     async def _wait_for_exit(self) -> None:
+        """Wait until the store and its forks have ended, which frees `store.lock`."""
         if self._process:
             await self._process.wait()
         while self.data_dir.is_store_running():  # noqa: ASYNC110 - a lock has no event
             await asyncio.sleep(EXIT_POLL_S)
 
     async def _terminate(self) -> None:
+        """Request a clean shutdown of the store, and kill it if that takes longer than `STOP_WITHIN_S`."""
         self._signal(signal.SIGTERM)
         if self._is_alive():
             with suppress(OSError, TimeoutError):  # the store looks for the signal only twice a second (`hz`)
@@ -341,6 +350,7 @@ class EmbeddedStore:
                 os.kill(self.pid, number)
 
     async def _restart_on_exit(self, engine: StoreEngine) -> None:
+        """Restart the store with backoff whenever it ends, until cancelled."""
         loop = asyncio.get_running_loop()
         backoff = ExponentialBackoff(RESTART_FIRST_S, RESTART_MAX_S)
         while True:

@@ -70,14 +70,16 @@ class Shard(Connection):
         return f"shard {self.address.host}:{self.address.port}: {problem}" if problem else ""
 
     async def _connect(self) -> RespProtocol:
+        """Connect to this shard's node, or to the node that has its workspace now."""
         if self._workspace:
             self.address = self._router.at(self._workspace).address
         protocol = await super()._connect()
         if not self._workspace:
-            self._router.generation += 1
+            self._router.generation += 1  # a reconnect to any primary counts as a reconnect of the whole Cluster
         return protocol
 
     def _on_error_reply(self, text: str) -> None:
+        """Make the router read the topology after a Cluster error. If this shard's workspace has moved, reconnect."""
         super()._on_error_reply(text)
         if text.startswith(("MOVED", "CLUSTERDOWN")):
             self._router.is_stale.set()
@@ -105,8 +107,8 @@ class ShardRouter(Connection):
         self._numbers = count()
         self._last_calls: dict[int, tuple[int, Connection]] = {}  # slot -> number and shard of its latest call
         self._resends: list[Callable[[], None]] = []
-        self.is_stale = asyncio.Event()
-        self.ask_first: StoreAddress | None = None
+        self.is_stale = asyncio.Event()  # set when the topology must be read again
+        self.ask_first: StoreAddress | None = None  # the preferred node for the next read of the topology
 
     @property
     def primaries(self) -> list[Connection]:
@@ -184,6 +186,7 @@ class ShardRouter(Connection):
         return asyncio.ensure_future(_at_least_one(reply)) if key else reply
 
     def _route(self, workspace: str, send: Send) -> asyncio.Future[Any]:
+        """Call `send` with the shard that has a workspace. The returned future also covers a resend after `MOVED`."""
         result = asyncio.get_running_loop().create_future()
         self._attempt(result, send, _slot(workspace), next(self._numbers))
         return result
@@ -224,6 +227,7 @@ class ShardRouter(Connection):
         self._last_calls[slot] = number, shard
 
     def _resend_all(self) -> None:
+        """Resend or fail the calls that received `MOVED` and have waited for a new topology."""
         resends = self._resends
         self._resends = []
         for resend in resends:

@@ -56,18 +56,18 @@ class Workspaces:
     on_foreign_change: Callable[[str], object] = str
     _known: dict[str, float] = field(default_factory=dict)  # when each was last seen active
     _active_until_s: dict[str, float] = field(default_factory=dict)
-    _unsaved: set[str] = field(default_factory=set)
-    _refresh_at_s: float = 0.0
-    _newest_change: int | str = ""
+    _unsaved: set[str] = field(default_factory=set)  # workspaces whose announcement the store has not acknowledged
+    _refresh_at_s: float = 0.0  # when all names are loaded next; 0 until they were loaded once
+    _newest_change: int | str = ""  # the number of the last announced change that `refresh` has read
 
     def add(self, name: str) -> None:
         """Mark a workspace as changed, and announce this to other servers before any later call."""
         now_s = monotonic()
         if self._active_until_s.get(name, 0.0) > now_s + ACTIVE_S / 2:
-            return
+            return  # a change was announced recently
         self._active_until_s[name] = now_s + ACTIVE_S
         self._known[name] = now_s + ACTIVE_S
-        self.connection.idle.wake(ACTIVE_S / 2)  # until a further change gets here
+        self.connection.idle.wake(ACTIVE_S / 2)  # for that long, further changes return above and wake nothing
         self._unsaved.add(name)
         with suppress(ClaudeBenchError):
             self.connection.run(ADD, NO_WORKSPACE, name).add_done_callback(partial(self._on_saved, name))
@@ -93,7 +93,7 @@ class Workspaces:
         return list(who.workspaces or self._known)
 
     def expand(self, name: str) -> str:
-        """Return the full name of a workspace, like `expand_workspace`. Call `load` first."""
+        """Return the full name of a workspace that may be given without its hash suffix. Call `load` first."""
         return name if name == self.default else expand_workspace(name, self._known)
 
     async def load(self, name: str) -> None:
@@ -173,6 +173,7 @@ class Workspaces:
         self._refresh_at_s = monotonic() + REFRESH_EVERY_S
 
     def _on_saved(self, name: str, reply: asyncio.Future[Any]) -> None:
+        """Mark a workspace as saved if the store acknowledged it. Otherwise `refresh` announces it again."""
         if not reply.cancelled() and reply.exception() is None:
             self._unsaved.discard(name)
 

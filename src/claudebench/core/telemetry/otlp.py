@@ -105,13 +105,14 @@ class OtlpSender:
 
 
 def _variable(name: str, default: str = "") -> str:
+    """Return an OTLP exporter setting from the environment. The variable for traces overrides the general one."""
     return (
         os.environ.get(f"OTEL_EXPORTER_OTLP_TRACES_{name}") or os.environ.get(f"OTEL_EXPORTER_OTLP_{name}") or default
     )
 
 
 def _cause(error: BaseException) -> BaseException:
-    """Return the system's error, which the library puts into several others."""
+    """Return the root cause of an error, which the HTTP library wraps in several others."""
     while cause := error.__cause__ or error.__context__:
         error = cause
     return error
@@ -126,12 +127,13 @@ def encode(traces: Sequence[TracePart], resource: Sequence[KeyValue] = ()) -> Ex
     scope.scope.name = "claudebench"
     for part in traces:
         for span in part.spans:
-            _add_span(scope.spans.add(), span, part)
+            _fill_span(scope.spans.add(), span, part)
         sleep(0)  # lets the event loop run, which otherwise waits for this thread for up to 5 ms
     return request
 
 
-def _add_span(target: trace_pb2.Span, span: Span, part: TracePart) -> None:
+def _fill_span(target: trace_pb2.Span, span: Span, part: TracePart) -> None:
+    """Copy one of our spans into the empty protobuf span `target`, converting its times to Unix time."""
     offset_ns = part.clock_offset_ns
     target.trace_id = bytes.fromhex(part.trace_id)
     target.span_id = span.id.to_bytes(8)

@@ -30,7 +30,10 @@ class Stall(NamedTuple):
 
 
 class EventLoopMonitor:
-    """Samples the delay of a timer ten times a second. `lag` has the delays, `stalls` the latest above 50 ms."""
+    """A monitor of how late a timer fires, sampled ten times a second, or once a second while the server is idle.
+
+    `lag` has all delays, and `stalls` has the latest ones above 50 ms.
+    """
 
     def __init__(self, clock: Callable[[], int] = perf_counter_ns) -> None:
         self.lag = Histogram()

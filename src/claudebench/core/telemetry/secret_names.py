@@ -64,5 +64,6 @@ def mask_url(url: str) -> str:
 
 
 def _mask_parameter(parameter: str) -> str:
+    """Mask the value of a query parameter `name=value` if it is a secret or a secret's file, such as `ssl_keyfile`."""
     name, equals, _ = parameter.partition("=")
     return f"{name}{equals}{MASK}" if equals and is_secret_name(unquote(name).removesuffix("file")) else parameter

@@ -90,6 +90,7 @@ class SpanExport:
         self._sender.flush()
 
     def _send_batch(self) -> None:
+        """Send about `BATCH_SPANS` queued spans, in up to `ATTEMPTS` attempts, and count them as sent or failed."""
         batch: list[TracePart] = []
         size = 0
         while self._queue and size < BATCH_SPANS:
@@ -147,6 +148,7 @@ def start_export(tracer: Tracer, server: str, version: str, endpoint: str | None
 
 
 def _is_wanted(variables: Mapping[str, str]) -> bool:
+    """Return whether the `OTEL_*` environment variables turn on the export of traces over OTLP."""
     if variables.get("OTEL_SDK_DISABLED", "").lower() == "true":
         return False
     exporters = variables.get("OTEL_TRACES_EXPORTER", "")

@@ -24,6 +24,8 @@ class ThrottledLog:
 
     @classmethod
     def to_log(cls, level: str) -> Self:
+        """Return a throttled logger that writes to the server's log at a level such as `warning`."""
+
         def write(event: str, **fields: Any) -> None:
             # Get the logger for each line: instances are created on import, before logging is configured.
             getattr(structlog.get_logger("claudebench"), level)(event, **fields)

@@ -122,6 +122,7 @@ class TracePart(msgspec.Struct, eq=False):
         return f"00-{self.trace_id}-{span_id.to_bytes(8).hex()}-{'01' if self.is_sampled else '00'}"
 
     def begin_span(self, kind: SpanKind, name: str, parent: int, id_: int = 0) -> Span:
+        """Begin a span, with a new id unless `next_span` reserved `id_`. Above the limit, it runs but is not kept."""
         if not id_:
             self.last_id += 1
             id_ = self.last_id
@@ -190,11 +191,12 @@ class Span(msgspec.Struct, eq=False):
             self.trace.add_ended("wait", name, self.id, begin_ns, end_ns)
 
     def fail(self, code: int) -> None:
+        """Set the span's error code. Mark the trace as failed if that is a server failure, not a refusal."""
         self.code = code
         self.trace.has_failed = self.trace.has_failed or is_failure(code)
 
     def end(self, code: int = 0) -> None:
-        """End the span. Further calls have no effect."""
+        """End the span, and complete its part of the trace if no other span is open. Further calls have no effect."""
         if self.ended_ns:
             return
         self.ended_ns = perf_counter_ns()
@@ -381,7 +383,7 @@ class Tracer:
         return trace.begin_span(kind, name[:NAME_MAX], parent.span_id if parent else 0)
 
     def wants_details(self, command: str) -> bool:
-        """Whether the steps of a new trace are recorded. A token bucket for each command permits 50 traces a second.
+        """Return whether to record a new trace's steps, and if so count it. Each command may record 50 traces a second.
 
         A busy server would need a tenth of its time to record them all, and could keep them only for some seconds.
         """
@@ -426,7 +428,7 @@ class Tracer:
             self.on_end(trace)
 
     def _complete(self, trace: TracePart) -> None:
-        """Add what is known only at the end of a trace."""
+        """Finish a trace: set its clock offset, and add spans for an unrecorded command and for event loop stalls."""
         trace.clock_offset_ns = clock_offset_ns()
         self.dropped_spans += trace.dropped
         root = trace.spans[0]

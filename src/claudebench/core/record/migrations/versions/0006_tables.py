@@ -8,13 +8,13 @@ down_revision = None
 
 
 def upgrade() -> None:
-    _log()
-    _tasks()
-    _history()
-    _instances_and_decisions()
+    _create_log_tables()
+    _create_tasks()
+    _create_task_history()
+    _create_instances_and_decisions()
 
 
-def _log() -> None:
+def _create_log_tables() -> None:
     op.create_table(
         "events",
         Column("workspace", Text, primary_key=True),
@@ -60,7 +60,7 @@ def _log() -> None:
     )
 
 
-def _tasks() -> None:
+def _create_tasks() -> None:
     op.create_table(
         "tasks",
         Column("workspace", Text, primary_key=True),
@@ -98,7 +98,7 @@ def _tasks() -> None:
     )
 
 
-def _history() -> None:
+def _create_task_history() -> None:
     op.create_table(
         "task_history",
         Column("workspace", Text, primary_key=True),
@@ -117,7 +117,7 @@ def _history() -> None:
     )
 
 
-def _instances_and_decisions() -> None:
+def _create_instances_and_decisions() -> None:
     op.create_table(
         "instances",
         Column("workspace", Text, primary_key=True),
