@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from claudebench.settings import PREFIX, Settings
+from claudebench.settings import FIELDS, INTERNAL_NAMES, PREFIX, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -79,5 +79,5 @@ class InstallationChecks:
 def _variables(settings: Settings) -> Mapping[str, str]:
     """Return the settings that differ from the defaults as environment variables, for another process."""
     defaults = Settings()
-    values = ((name, getattr(settings, name)) for name in settings.__struct_fields__)
+    values = ((name, getattr(settings, name)) for name in FIELDS.keys() - INTERNAL_NAMES)
     return {f"{PREFIX}{name.upper()}": str(value) for name, value in values if value != getattr(defaults, name)}
