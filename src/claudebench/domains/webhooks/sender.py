@@ -154,6 +154,8 @@ class WebhookSender:
             raise WebhookNotSent(f"{target.authority}: no response within {SEND_TIMEOUT_S:g} s") from None
         except (TargetNotAllowed, NoResponse) as error:
             raise WebhookNotSent(f"{target.authority}: {error}") from None
+        except ImportError:  # an update has removed this server's files before its first delivery
+            raise WebhookNotSent("the HTTP client cannot be loaded; run: claudebench restart") from None
 
     async def _post(self, target: WebhookTarget, webhook: StoredWebhook, message: WebhookMessage) -> WebhookResponse:
         """Post to the first address that accepts a connection."""
