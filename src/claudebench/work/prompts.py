@@ -20,7 +20,7 @@ Work only in this directory. It is a Git worktree for this task alone, and has t
 Leave your change in the files: you need not commit, and must not push, merge, rebase or switch branches.
 {check}
 If the task cannot be done, or needs a decision that is not yours, do not guess: say so with the tool finish_task."""
-SUMMARY = "Your last summary becomes the commit message. Let it describe the whole change, not only your last step."
+SUMMARY = "Your last summary becomes the commit body. Let it describe the whole change, not only your last step."
 WITH_CHECK = """\
 When you end, your change is put on top of the other work, and `{}` must pass there. Run it yourself first, in the top \
 directory, and do not delete or skip tests to make it pass."""

@@ -104,7 +104,7 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
                 f"line {list_item['line']}: {list_item['id']} is {list_item['state']}. To have it done, {step}"
             )
     if answer["skipped"]:
-        output.print_note(f"skipped, without a checkbox: line {', '.join(map(str, answer['skipped']))}")
+        output.print_note(f"no checkbox, so not a task: line {', '.join(map(str, answer['skipped']))}")
     if not states:
         output.print_note("the file has no open item, such as: - [ ] Fix the login")
 

@@ -488,9 +488,7 @@ def explain_stop(halts: Halts, context: Context) -> str | UnsetType:
         return UNSET
     if not context.identity.may_change(halt.member):
         return f"Halted: {halt.notice}. When an operator has ended the halt, ask the agent to continue."
-    return (
-        f"Halted: {halt.reason}. To continue, run `claudebench resume` in a terminal, then ask the agent to continue."
-    )
+    return f"Halted: {halt.reason}. Run `claudebench resume` in a terminal, then ask the agent to continue."
 
 
 async def _stop_at_budget(request: requests.PreTool, context: Context, used: BudgetUse | UnsetType) -> str | UnsetType:
@@ -499,7 +497,7 @@ async def _stop_at_budget(request: requests.PreTool, context: Context, used: Bud
         return UNSET
     if request.worker_task and request.agent not in ENDS_TURN:
         await context.sleep(WORKER_STOPS_WITHIN_S)  # its worker ends the program before it pays for another request
-    return f"Stopped: {used.notice}. To continue, run `{used.next_step}`, then ask the agent to continue."
+    return f"Stopped: {used.notice}. Run `{used.next_step}`, then ask the agent to continue."
 
 
 async def protect_other_agents(
