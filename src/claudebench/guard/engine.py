@@ -1,4 +1,8 @@
-"""Decides whether a tool call may run. The decision depends on the rules and the call only, and needs no network."""
+"""Decides whether a tool call may run. The decision depends on the rules and the call only, and needs no network.
+
+A hit is a rule that matched, with the command that it matched. A call's effects are the files that it would change: the
+server uses them to protect other agents' work and to take snapshots.
+"""
 
 from __future__ import annotations
 
@@ -128,6 +132,7 @@ class Guard:
         return Decision("deny", reason, "guard-error", severity="high")
 
     def _decide_cached(self, call: ToolCall, rules: RuleSet) -> Decision:
+        """Decide a call, reusing the decision on an equal one. A result that depends on the disk is not cached."""
         kind = kind_of(call.tool, call.params)
         if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
             return ALLOW
@@ -143,6 +148,7 @@ class Guard:
         return decision
 
     def _context(self, call: ToolCall, rules: RuleSet, checked: list[CheckedText]) -> _DecisionContext:
+        """Create the state for one decision. The checks append each text that they examine to `checked`."""
         paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories, call)
         return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked)
 
@@ -186,25 +192,29 @@ class _EffectsBuilder:
         self.changed = ChangedFiles(paths)
         self.writes = PossibleWrites(paths)
         self._paths = paths
-        self._hits: list[Hit] = []
-        self._lines: list[str] = []
+        self._shared_hits: list[Hit] = []
+        self._lines: list[str] = []  # the call's command lines, whose secrets a reason must hide
 
-    def keep_shared(self, hits: Iterable[Hit], line: str = "") -> list[Hit]:
-        """Store the hits that apply only while another agent works in the checkout, and return the other hits."""
+    def defer_shared_hits(self, hits: Iterable[Hit], line: str = "") -> list[Hit]:
+        """Store the hits that apply only while another agent works in the checkout, and return the other hits.
+
+        The guard does not know the other agents, so `build` passes the stored hits on as a conditional decision. Such a
+        hit is dropped if its command runs on another machine.
+        """
         self._lines.append(line)
         unconditional: list[Hit] = []
         for hit in hits:
             if not hit.rule.shared:
                 unconditional.append(hit)
             elif hit.command is None or runs_here(hit.command):
-                self._hits.append(hit)
+                self._shared_hits.append(hit)
         return unconditional
 
     def build(self) -> SharedEffects | None:
         """Return the collected effects, or None if the call has none."""
         files = self.changed.files
         globs = self.changed.globs
-        hits = self._hits
+        hits = self._shared_hits
         writes = self.writes.build(self.changed)
         if not (files or globs or hits or self.changed.discarded):
             return SharedEffects(writes=writes) if writes else None
@@ -245,7 +255,7 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     if hits:
         describe = partial(match_reason.describe_call_match, call, context.paths)
         context.checked.append(CheckedText(call.tool, None, hits, describe))
-        decision = _with_hits(decision, context.effects.keep_shared(hits))
+        decision = _with_hits(decision, context.effects.defer_shared_hits(hits))
     if context.rules.load_error and decision.decision != "deny":
         reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
         decision = Decision("ask", reason, "rules-unreadable", severity="high")
@@ -287,7 +297,10 @@ def _with_discards(decision: Decision, effects: SharedEffects, context: _Decisio
 
 
 def _with_cause(decision: Decision, call: ToolCall, context: _DecisionContext) -> Decision:
-    """Add to an `ask` why its rule matched, and set `file_use` if one rule and one file are the only cause."""
+    """Add to an `ask` why its rule matched.
+
+    If one rule and one file are the only cause, `file_use` describes the access, such as `changing /home/ada/.zshrc`.
+    """
     hits = [(checked, hit) for checked in context.checked for hit in checked.hits if hit.rule.action != "warn"]
     because = next((checked.describe(hit) for checked, hit in hits if hit.rule.id == decision.rule_id), "")
     has_doubts = any(
@@ -317,10 +330,12 @@ def _decide_other(call: ToolCall, context: _DecisionContext) -> Decision:
 
 
 def _may_have_effects(call: ToolCall) -> bool:
+    """Whether a tool that is neither a shell nor a file editor may still run commands or change files."""
     return bool(lines_of(call.params) or equivalent_lines(call.tool, call.params) or is_writing_mcp_tool(call.tool))
 
 
 def _decide_equivalents(call: ToolCall, context: _DecisionContext) -> list[Decision]:
+    """Check the bash lines that would do the same as the call, such as `rm -r x` for a `delete_directory` tool."""
     return _decide_in_bash(equivalent_lines(call.tool, call.params), context)
 
 
@@ -357,7 +372,7 @@ def _warnings(hits: Iterable[Hit]) -> tuple[str, ...]:
 def _decide_shell(call: ToolCall, context: _DecisionContext) -> Decision:
     """Check every field that can hold a command line, because tools differ in the one that they run."""
     if isinstance(call.params, str):
-        return _with_params(_decide_line(call.params, context), lambda line: line)
+        return _with_rewritten_params(_decide_line(call.params, context), lambda line: line)
     if not isinstance(call.params, dict):
         return _malformed("the parameters of a shell tool must be an object with a `command`")
     decisions = [_decide_field(call.params, name, context) for name in line_fields(call.params)]
@@ -374,17 +389,21 @@ def _decide_field(params: Mapping[str, object], name: str, context: _DecisionCon
     value = params[name]
     if name == INPUT_FIELD and isinstance(value, str):
         decision = _decide_line(value, context)  # may be the input of any program, so unclear syntax is ignored
-        return ALLOW if decision.rule_id == UNCERTAIN else _with_params(decision, lambda line: {**params, name: line})
+        return (
+            ALLOW
+            if decision.rule_id == UNCERTAIN
+            else _with_rewritten_params(decision, lambda line: {**params, name: line})
+        )
     if isinstance(value, str):
-        return _with_params(_decide_line(value, context), lambda line: {**params, name: line})
+        return _with_rewritten_params(_decide_line(value, context), lambda line: {**params, name: line})
     if is_string_list(value):
         decision = _decide_line(shlex.join(value), context._replace(language="bash"))
-        return _with_params(decision, lambda line: {**params, name: shlex.split(line)})
+        return _with_rewritten_params(decision, lambda line: {**params, name: shlex.split(line)})
     return _malformed(f"`{name}` must be a string or a list of strings")
 
 
-def _with_params(decision: Decision, to_params: Callable[[str], object]) -> Decision:
-    """Turn the rewritten line of a decision into the parameters of the call."""
+def _with_rewritten_params(decision: Decision, to_params: Callable[[str], object]) -> Decision:
+    """Replace the rewritten line in `decision.modified`, if any, by the tool parameters that `to_params` builds."""
     if not isinstance(decision.modified, str):
         return decision
     return msgspec.structs.replace(decision, modified=to_params(decision.modified))
@@ -423,7 +442,7 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     describe = partial(match_reason.describe_command_match, script, context.paths)
     context.checked.append(CheckedText(line, script, hits, describe))
     if hits:
-        hits = context.effects.keep_shared(hits, line)
+        hits = context.effects.defer_shared_hits(hits, line)
     for command in script.commands:
         context.effects.changed.add_command(command)
     context.effects.writes.add_script(script)
@@ -518,6 +537,7 @@ def _remove_spans(line: str, spans: list[tuple[int, int]]) -> str:
 
 
 def _strictest(decisions: list[Decision]) -> Decision:
+    """Combine the decisions on a call's command lines: deny outranks ask, then rewrite, then allow."""
     if len(decisions) == 1:
         return decisions[0]
     strictest = max(decisions, key=lambda decision: STRICTNESS[decision.decision])
@@ -540,7 +560,7 @@ def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
     for path, file_hits in context.rules.match_files(files, content, context.paths, context.tool).items():
         describe = partial(match_reason.describe_file_match, path, content, context.paths)
         context.checked.append(CheckedText(path, None, file_hits, describe))
-        hits += context.effects.keep_shared(file_hits)
+        hits += context.effects.defer_shared_hits(file_hits)
     if is_change(call):
         for path in islice(files, FILES_MAX + 1):  # one more than the limit makes `ChangedFiles` use a glob
             context.effects.changed.add_file(path)

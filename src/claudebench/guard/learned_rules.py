@@ -92,7 +92,11 @@ def propose_rules(calls: Iterable[AnsweredLine], rules: RuleSet) -> list[Proposa
 
 
 def _asked_commands(call: AnsweredLine, guard: Guard) -> Iterator[_AskedCommand]:
-    """Yield the commands of a line that its rule asked about, without those with variables or input."""
+    """Yield the commands of a line that its rule asked about, without those with variables or input.
+
+    Commands are skipped if their words alone do not show what they do, as after `kubectl config use-context`. A pattern
+    for them would cover more than the user answered.
+    """
     explanation = guard.explain(ToolCall(call.tool, {"command": call.line}, cwd=call.cwd))
     if explanation.decision.decision == "deny":
         return

@@ -115,7 +115,7 @@ class SharedEffects(msgspec.Struct, frozen=True):
 
     @property
     def concerns_others(self) -> bool:
-        """Whether the leases of other agents have to be checked."""
+        """Whether the call may affect other agents, so that their leases (claims on files) must be checked."""
         return bool(self.files or self.globs or self.if_shared or self.discarded)
 
 

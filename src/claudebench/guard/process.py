@@ -110,10 +110,10 @@ class GuardProcess:
         self._guard = guard
         self._own_directories = own_directories
         self._on_error = on_error
-        self._waiting: dict[str, deque[_Job]] = {}  # by session, the next one first
+        self._jobs_by_session: dict[str, deque[_Job]] = {}  # in serving order; no queue is empty
         self._has_jobs = asyncio.Event()
         self._process: asyncio.subprocess.Process | None = None
-        self._local: _RequestHandler | None = None
+        self._thread_handler: _RequestHandler | None = None  # replaces the process after an update
 
     @property
     def pid(self) -> int | None:
@@ -128,8 +128,9 @@ class GuardProcess:
         return self._decide(call, rules)
 
     async def _decide(self, call: ToolCall, rules: RuleSet) -> Decision:
+        """Queue a call for the second process and await its decision. A full queue or any failure denies the call."""
         try:
-            reply = await self._take_turn(
+            reply = await self._enqueue_and_wait(
                 call.session_id or call.instance_id or "", partial(self._request_decision, call, rules)
             )
         except GuardBusy:
@@ -148,14 +149,14 @@ class GuardProcess:
             SettingsError: the file is invalid, or cannot be parsed now.
         """
         try:
-            reply = await self._take_turn(PARSING, partial(self._send, _ParseRequest(text, path)))
+            reply = await self._enqueue_and_wait(PARSING, partial(self._send, _ParseRequest(text, path)))
         except Exception as error:
             raise SettingsError(f"{path}: cannot be parsed now ({type(error).__name__}); repeat the call") from error
         if reply.file is None:
             raise SettingsError(reply.error)
         return reply.file
 
-    async def _take_turn(self, session: str, work: Callable[[], Awaitable[_Reply]]) -> _Reply:
+    async def _enqueue_and_wait(self, session: str, work: Callable[[], Awaitable[_Reply]]) -> _Reply:
         """Add a job to the session's queue and wait for its reply.
 
         At the overall limit, a job of the longest queue is rejected to make room.
@@ -163,16 +164,16 @@ class GuardProcess:
         Raises:
             GuardBusy: there is no room for this job, or it was later rejected to make room for another.
         """
-        queue_length = len(self._waiting.get(session, ()))
+        queue_length = len(self._jobs_by_session.get(session, ()))
         if queue_length >= WAITING_PER_SESSION_MAX:
             raise GuardBusy
-        if sum(map(len, self._waiting.values())) >= WAITING_MAX:
-            longest = max(self._waiting.values(), key=len)
+        if sum(map(len, self._jobs_by_session.values())) >= WAITING_MAX:
+            longest = max(self._jobs_by_session.values(), key=len)
             if len(longest) <= queue_length + 1:
                 raise GuardBusy
             _reject(longest.pop())  # the newest call of the session with the most calls
         job = _Job(work, asyncio.get_running_loop().create_future())
-        self._waiting.setdefault(session, deque()).append(job)
+        self._jobs_by_session.setdefault(session, deque()).append(job)
         self._has_jobs.set()
         return await job.reply
 
@@ -182,23 +183,27 @@ class GuardProcess:
             while True:
                 await self._has_jobs.wait()
                 job = self._next_job()
-                if not job.reply.done():  # the caller may have left, here and below
+                if not job.reply.done():  # done means that the caller has cancelled it
                     await self._run_job(job)
         finally:
             await self._stop()
 
     def _next_job(self) -> _Job:
         """Remove and return the next job, serving the sessions round-robin."""
-        session = next(iter(self._waiting))
-        jobs = self._waiting.pop(session)
+        session = next(iter(self._jobs_by_session))
+        jobs = self._jobs_by_session.pop(session)
         job = jobs.popleft()
         if jobs:
-            self._waiting[session] = jobs  # now the last one
-        if not self._waiting:
+            self._jobs_by_session[session] = jobs  # now the last one
+        if not self._jobs_by_session:
             self._has_jobs.clear()
         return job
 
     async def _run_job(self, job: _Job) -> None:
+        """Run a job, starting the process if necessary, and resolve its future unless the caller has cancelled it.
+
+        After an error the process is killed, so that a late reply cannot be mistaken for the next job's.
+        """
         try:
             if self.pid is None:
                 await self._start()
@@ -212,6 +217,7 @@ class GuardProcess:
                 job.reply.set_exception(error)
 
     async def _request_decision(self, call: ToolCall, rules: RuleSet) -> _Reply:
+        """Request a decision by the rules' version. If the process does not know it, send the full rules."""
         reply = await self._send(_DecisionRequest(call, rules.version))
         if reply.decision is not None:
             return reply
@@ -224,8 +230,12 @@ class GuardProcess:
         )
 
     async def _send(self, request: _DecisionRequest | _ParseRequest) -> _Reply:
-        if self._local:
-            return await asyncio.to_thread(self._local.handle, request)
+        """Send a request to the process, or to the thread that replaces it, and return the reply.
+
+        Replies need no ids, because only one job runs at a time.
+        """
+        if self._thread_handler:
+            return await asyncio.to_thread(self._thread_handler.handle, request)
         assert self._process
         assert self._process.stdin
         message = msgspec.msgpack.encode(request)
@@ -241,8 +251,8 @@ class GuardProcess:
 
     async def _start(self) -> None:
         """Start the process and wait until it is ready. If the installed code has changed, use a thread instead."""
-        if self._local or was_replaced():
-            self._local = self._local or _RequestHandler(self._own_directories)
+        if self._thread_handler or was_replaced():
+            self._thread_handler = self._thread_handler or _RequestHandler(self._own_directories)
             return
         self._process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "claudebench.guard.process", *self._own_directories),
@@ -251,7 +261,7 @@ class GuardProcess:
             start_new_session=True,  # Ctrl-C in a terminal must reach the server only
         )
         async with asyncio.timeout(START_WITHIN_S):
-            await self._read_message()
+            await self._read_message()  # an empty message means that it is ready
 
     async def _stop(self) -> None:
         if self._process:
@@ -264,6 +274,7 @@ class GuardProcess:
 
 
 def _reject(job: _Job) -> None:
+    """Make a queued job's caller fail with `GuardBusy`, unless it has already stopped waiting."""
     if not job.reply.done():
         job.reply.set_exception(GuardBusy())
 
@@ -275,11 +286,12 @@ class _RequestHandler:
     """Handles decision and parse requests, and caches the rule sets that it receives by version."""
 
     def __init__(self, own_directories: tuple[str, ...]) -> None:
-        self._error = ""
+        self._traceback = ""
         self._guard = Guard(builtin_rules(), own_directories=own_directories, on_error=self._keep_error)
         self._rule_sets = {builtin_rules().version: builtin_rules()}
 
     def handle(self, request: _DecisionRequest | _ParseRequest) -> _Reply:
+        """Parse a rules file or decide a call. An empty reply requests the rules of an unknown version."""
         if isinstance(request, _ParseRequest):
             try:
                 return _Reply(file=parse_rule_file(request.text, request.path))
@@ -290,10 +302,11 @@ class _RequestHandler:
         rules = self._rule_sets.get(request.version)
         if rules is None:
             return _Reply()
-        self._error = ""
-        return _Reply(self._guard.decide(request.call, rules), error=self._error)
+        self._traceback = ""
+        return _Reply(self._guard.decide(request.call, rules), error=self._traceback)
 
     def _add_rule_set(self, version: str, rules: tuple[Rule, ...], request: _DecisionRequest) -> None:
+        """Build a request's rule set and cache it. A full cache is emptied, since the server resends on request."""
         if len(self._rule_sets) >= CACHED_SETS_MAX:
             self._rule_sets.clear()
         repository = RuleSet(request.repository_rules) if request.repository_rules else None
@@ -302,7 +315,8 @@ class _RequestHandler:
         )
 
     def _keep_error(self, _: ToolCall, error: Exception) -> None:
-        self._error = "".join(format_exception(error))
+        """Store the traceback of the guard's internal error, which `handle` returns with the decision."""
+        self._traceback = "".join(format_exception(error))
 
 
 def _read_request(stream: BinaryIO) -> bytes:

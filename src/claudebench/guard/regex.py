@@ -46,7 +46,7 @@ def compiled_size(pattern: str) -> int:
 
 
 def mark_measured(patterns: Iterable[str]) -> None:
-    """Give these expressions the weight 1, because measurements show that they are fast."""
+    """Register expressions that were measured to be fast, so that a search with them is charged the minimum cost."""
     _measured.update(patterns)
 
 
@@ -74,7 +74,10 @@ def group(patterns: Iterable[str]) -> list[list[str]]:
 
 
 def union(patterns: Iterable[str]) -> str:
-    """Return an expression that matches where one of these does. One search replaces many."""
+    """Return an expression that matches where one of these does. One search replaces many.
+
+    It is also registered as fast, so the members must pass `can_unite` or be known to be fast.
+    """
     combined = "|".join(f"(?:{pattern})" for pattern in patterns)
     _measured.add(combined)
     return combined

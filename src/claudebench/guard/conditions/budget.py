@@ -49,7 +49,7 @@ class DecisionBudget:
 
 
 def matches_glob(globs: Globs, text: str, budget: DecisionBudget) -> bool:
-    """Whether a text matches one of the globs."""
+    """Whether a text matches one of the globs. The cost, zero for a few simple globs, is taken from `budget`."""
     if globs.weight or globs.fixed:
         budget.spend_search(globs.weight, text, globs.fixed)
     return globs.match(text)
@@ -61,6 +61,6 @@ def matches_any(globs: Globs, texts: Iterable[str], budget: DecisionBudget) -> b
 
 
 def finds(pattern: str, text: str, budget: DecisionBudget) -> bool:
-    """Whether an expression is found in a text."""
+    """Whether a regular expression is found in a text. The search's cost is taken from `budget`."""
     budget.spend_search(regex.weight(pattern), text)
     return regex.search(pattern, text)

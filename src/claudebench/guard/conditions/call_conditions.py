@@ -1,4 +1,7 @@
-"""Checks whether a file that a tool writes, or the parameters of another tool, match the tables of a rule."""
+"""Checks whether a file that a tool writes, or the parameters of another tool, match the tables of a rule.
+
+A table is one `[[rule.file]]` or `[[rule.call]]` section of a rules file. `budget` limits the work for one call.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,10 @@ class ToolCallContext:
         self._hosts: list[str] | None = None
 
     def classify(self, text: str) -> frozenset[PathClass]:
-        """Return the classes of a parameter, which can be a path, a `file:` URL or any other text."""
+        """Return a parameter's path classes, such as `credentials`. It can be a path, a `file:` URL or any text.
+
+        Text that looks like prose has no class. A bare name is classified without reading the disk.
+        """
         path = text.removeprefix("file://")
         if len(path) > PATH_CHARS_MAX or "\n" in path or (path[:1] not in ("/", "~") and " " in path):
             return frozenset()
@@ -63,7 +69,10 @@ class ToolCallContext:
         return self._call.with_params(path_params).texts
 
     def walks_secrets(self) -> bool:
-        """Whether a search tool shows lines from the secrets of the server. By default, `Grep` shows only names."""
+        """Whether a search tool would print lines from the files that hold the ClaudeBench server's tokens and keys.
+
+        By default, `Grep` prints only file names. Any other tool with a `pattern` is assumed to print lines.
+        """
         params = self._call.params if isinstance(self._call.params, dict) else {}
         default_mode = "content" if self._call.tool != "Grep" and "pattern" in params else ""
         if params.get("output_mode", default_mode) != "content":

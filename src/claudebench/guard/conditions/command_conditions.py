@@ -2,6 +2,9 @@
 
 The conditions on where it runs are here: its directory, variables and servers, and its place in the line. The others
 are in `word_conditions` and `file_conditions`.
+
+A table (`match`) is a section of a rules file, and names in backticks below are its keys. A condition is only called if
+the table sets one of its keys. `context.budget` limits the work for one call, and raises when it is used up.
 """
 
 from __future__ import annotations
@@ -45,14 +48,17 @@ def wrapper_names(command: ShellCommand) -> set[str]:
 
 
 def _is_wrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    """Whether a program listed in `wrapped`, such as `sudo`, runs the command."""
     return not wrapper_names(command).isdisjoint(match.wrapped)
 
 
 def _is_unwrapped(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    """Whether no program listed in `except_wrapped`, such as `ssh`, runs the command."""
     return wrapper_names(command).isdisjoint(match.except_wrapped)
 
 
 def _is_recursive(_match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    """Whether the command is a function calling itself in a pipeline or the background, as a fork bomb does."""
     return command.recursive
 
 
@@ -73,13 +79,13 @@ def _runs_after(match: CommandMatch, command: ShellCommand, context: ScriptConte
 
 def _runs_before_no_other(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     """Return False if the line's first command that matches `except_before` comes after this command."""
-    excepted_position = context.first_matching_position(match.except_before)
+    excepted_position = context.first_matching_position(match.except_before)  # the number of commands if none matches
     position = len(context.commands_before(command))
     return not position < excepted_position < len(context.script.commands)
 
 
 def _runs_within(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
-    """Whether the line has changed to a directory of a class in `within` before it runs the command."""
+    """Whether the line has used `cd` or the like to enter a directory of a path class in `within`, such as `home`."""
     return bool(command.directory) and context.has_class(".", match.within, command)
 
 
@@ -91,7 +97,7 @@ def _runs_in_directory(match: CommandMatch, command: ShellCommand, context: Scri
 
 
 # Words that suggest a system other than production.
-_OTHER_PLACES = (SYSTEMS["test-system"] - {"dry", "help"}) | {"test-system", "tmp", "temp", "pr", "review"}
+_NON_PRODUCTION_WORDS = (SYSTEMS["test-system"] - {"dry", "help"}) | {"test-system", "tmp", "temp", "pr", "review"}
 
 
 def _is_about(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
@@ -101,11 +107,12 @@ def _is_about(match: CommandMatch, command: ShellCommand, context: ScriptContext
         return False
     exceptions = words.intersection(match.except_about)
     if exceptions and not match.about and not words.isdisjoint(SYSTEMS["production-system"]):
-        exceptions -= _OTHER_PLACES  # `helm uninstall test-runner -n prod` is about production
+        exceptions -= _NON_PRODUCTION_WORDS  # `helm uninstall test-runner -n prod` is about production
     return not exceptions
 
 
 def _lacks_text(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the regular expression `except_text` is absent from the command's variables and words."""
     variables = (f"{name}={value}" for name, value in context.variables(command))
     return not finds(match.except_text or "", " ".join((*variables, *command.words)), context.budget)
 
@@ -154,7 +161,7 @@ def _compiled_variables(variables: Words) -> tuple[dict[str, Globs], Globs, Glob
 
 
 def _holds_path(value: str, classes: Classes, command: ShellCommand, context: ScriptContext) -> bool:
-    """Whether an absolute path in a value is of such a class: in a list, or after an option."""
+    """Whether a variable's value contains an absolute path of one of the classes, as in `/a:/tmp/b` or `-L/tmp`."""
     paths = _PATH_IN_VALUE.findall(value)
     context.budget.spend(LINK_STEPS * len(paths))
     return any(context.has_class(path, classes, command) for path in paths)
@@ -223,7 +230,7 @@ def conditions_of(match: CommandMatch) -> tuple[Condition, ...]:
 
 
 def split_conditions(match: CommandMatch) -> tuple[tuple[Condition, ...], tuple[Condition, ...]]:
-    """Return the conditions of `WORD_CONDITIONS` that a table sets, and all others."""
+    """Return a table's conditions in two groups: the cacheable ones on the command's own words, and all others."""
     is_set = map(ne, msgspec.structs.astuple(match), _DEFAULTS)  # for each key, whether it differs from its default
     return _conditions_on(frozenset(compress(_KEYS, is_set)))
 

@@ -42,6 +42,7 @@ def matches_pattern(pattern: str, words: Sequence[str]) -> bool:
 
 
 def _matches_word(expected: str, word: str) -> bool:
+    """Whether a word matches one word of a pattern, in which a single `*` may stand for a name."""
     start, star, end = expected.partition("*")
     if not star:
         return word == expected

@@ -1,4 +1,8 @@
-"""Conditions on what a command reads, writes and runs."""
+"""Conditions on what a command reads, writes and runs.
+
+`match` is a `[[rule.command]]` table of a rules file, and names in backticks below are its keys. A path class is a
+category such as `home` or `credentials`. `context.budget` limits the work for one call, and raises when it is used up.
+"""
 
 from __future__ import annotations
 
@@ -79,11 +83,13 @@ def _option_values(options: Words, words: Words) -> Iterator[str]:
             yield next(word[len(option) :].removeprefix("=") for option in options if word.startswith(option))
 
 
-def _uses(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+def _mentions_path(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command's words, redirections or inline code name a path of a class in `mentions`."""
     return not context.used_classes(command).isdisjoint(match.mentions)
 
 
 def _writes(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command writes to a path of a class in `writes`."""
     return not context.written_classes(command).isdisjoint(match.writes)
 
 
@@ -177,6 +183,7 @@ def _lists_directory(command: ShellCommand, context: ScriptContext) -> bool:
 
 
 def _receives_output(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether a command that feeds this one, for example through a pipe, matches a glob in `input_from`."""
     return matches_any(globs_of(match.input_from), context.input_texts(command), context.budget)
 
 
@@ -236,7 +243,10 @@ def _downloads(programs: Words, command: ShellCommand, context: ScriptContext) -
 
 
 def _output_files(command: ShellCommand) -> Iterator[str]:
-    """Yield every name that a download may be saved under. Names that are not files do no harm."""
+    """Yield every name that a download may be saved under.
+
+    Some are not file names. That is harmless, because the caller only compares them with the path of an executed file.
+    """
     yield from (redirect.target for redirect in command.redirects if redirect.writes)
     for word, following in zip(command.words[1:], (*command.words[2:], ""), strict=False):
         option = _OUTPUT_OPTION.fullmatch(word)
@@ -255,7 +265,7 @@ FILE_CONDITIONS: tuple[tuple[Words, Condition], ...] = (
     (("runs_output_of",), _runs_output),
     (("paths",), _has_path),
     (("except_paths",), _has_other_path),
-    (("mentions",), _uses),
+    (("mentions",), _mentions_path),
     (("walks_secrets",), _walks_secrets),
     (("input_paths",), _receives_path),
     (("input_from",), _receives_output),

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand
 
 DISK_STEPS = 200  # the cost of looking up two repositories
-# Each word is a line, so that an option inside of the text of a task does not count.
+# These search a text with one word per line, so `^` does not match an option quoted inside a task's text.
 _WORKSPACE = re.compile(
     r"""(?:^--workspace[=\n]|^CLAUDEBENCH_WORKSPACE=|:\d+/w/|\bworkspace=["']|claudebench-workspace: ?)([^\s/"']+)""",
     re.IGNORECASE | re.MULTILINE,

@@ -54,7 +54,9 @@ BEFORE_PATH = re.compile("[@=]")
 Fact = TypeVar("Fact")
 
 
-def _once(find: Callable[[ScriptContext, ShellCommand], Fact]) -> Callable[[ScriptContext, ShellCommand], Fact]:
+def _cached_per_command(
+    find: Callable[[ScriptContext, ShellCommand], Fact],
+) -> Callable[[ScriptContext, ShellCommand], Fact]:
     """Cache a method's result for each command."""
 
     @wraps(find)
@@ -70,7 +72,12 @@ def _once(find: Callable[[ScriptContext, ShellCommand], Fact]) -> Callable[[Scri
 
 
 class ScriptContext:
-    """A parsed command line, the cached facts about its commands, and the budget of its check."""
+    """A parsed command line, the cached facts about its commands, and the budget of its check.
+
+    The budget limits the work for one call: `budget.spend(steps)` raises when it is used up. A path's classes are
+    categories such as `home` or `credentials`. Commands refer to each other by (start, end) ranges of
+    `script.commands`.
+    """
 
     def __init__(
         self,
@@ -87,35 +94,35 @@ class ScriptContext:
         # Exports and written files matter only to later commands, so a line with one command needs no search.
         commands = script.commands if len(script.commands) > 1 else ()
         self._exports = [command for command in commands if command.program == "export"]
-        self._writers = [
+        self._file_writers = [
             command
             for command in commands
             if command.redirects and any(redirect.writes for redirect in command.redirects)
         ]
-        self.cached_facts: dict[tuple[object, int], Any] = {}  # see `_once`
+        self.cached_facts: dict[tuple[object, int], Any] = {}  # see `_cached_per_command`
         self._first_positions: dict[Words, int] = {}
 
-    @_once
+    @_cached_per_command
     def action_words(self, command: ShellCommand) -> set[str]:
         """Return the words that may name what a command does."""
         self.budget.spend(2)
         return action_words(command)
 
-    @_once
+    @_cached_per_command
     def all_words(self, command: ShellCommand) -> set[str]:
         """Return the words in the arguments, variables and directory of a command."""
         earlier = self.commands_before(command)
         self.budget.spend(4 + (len(command.words) >> 2) + len(earlier))
         return all_words(command, earlier)
 
-    @_once
+    @_cached_per_command
     def code_words(self, command: ShellCommand) -> CodeWords:
         """Return what the code of a command imports and calls."""
         length = sum(map(len, command.words)) + len(command.stdin or "")
         self.budget.spend(length >> SEARCH_SHIFT)
         return code_words(command)
 
-    @_once
+    @_cached_per_command
     def arguments(self, command: ShellCommand) -> Arguments:
         """Return the options and operands of a command."""
         if len(command.words) >= FREE_WORDS_MAX:
@@ -126,7 +133,7 @@ class ScriptContext:
         """Whether a path, relative to the directory of the command, is of one of the classes."""
         return not self.paths.classify(path, command.directory).isdisjoint(classes)
 
-    @_once
+    @_cached_per_command
     def operand_classes(self, command: ShellCommand) -> frozenset[PathClass]:
         """Return the classes of all operands."""
         operands = self.arguments(command).operands
@@ -154,7 +161,7 @@ class ScriptContext:
         self.budget.spend(len(hosts))
         return hosts
 
-    @_once
+    @_cached_per_command
     def _find_hosts(self, command: ShellCommand) -> list[str]:
         return [*hosts_of_words(command.words), *hosts_in(self.code_read(command))]
 
@@ -165,7 +172,7 @@ class ScriptContext:
         self.budget.spend(len(command.stdin) >> SEARCH_SHIFT)
         return (command.stdin,)
 
-    @_once
+    @_cached_per_command
     def command_text(self, command: ShellCommand) -> str:
         """Return a command as text, with its program as a name without directories."""
         return " ".join((command.program, *command.words[1:]))
@@ -178,8 +185,9 @@ class ScriptContext:
         self.budget.spend(len(sources))
         return sources
 
-    @_once
+    @_cached_per_command
     def _find_sources(self, command: ShellCommand) -> list[ShellCommand]:
+        """Return the command's direct sources, plus the writers of the files that it names and their sources."""
         sources = list(direct_sources(command, self.script))
         for writer in _writers_of_inputs(command, self):
             sources += [writer, *direct_sources(writer, self.script)]
@@ -189,7 +197,7 @@ class ScriptContext:
         """Whether `sources` can return any. This test is cheap."""
         _, upstream_end = command.upstream  # 0 without such commands
         _, substitutions_end = command.substitutions
-        return bool(upstream_end or substitutions_end or command.value_sources or self._writers)
+        return bool(upstream_end or substitutions_end or command.value_sources or self._file_writers)
 
     def input_texts(self, command: ShellCommand) -> list[str]:
         """Return the commands whose output a command receives, as text. Reading from a file is `cat FILE`."""
@@ -225,18 +233,18 @@ class ScriptContext:
     def writers_before(self, command: ShellCommand) -> list[ShellCommand]:
         """Return the commands before this one that redirect output to a file."""
         position = self._positions.get(id(command), 0)
-        writers = [writer for writer in self._writers if self._positions[id(writer)] < position]
+        writers = [writer for writer in self._file_writers if self._positions[id(writer)] < position]
         self.budget.spend(len(writers))
         return writers
 
-    @_once
+    @_cached_per_command
     def sql_effects(self, command: ShellCommand) -> frozenset[str]:
         """Return what the SQL in a command does."""
         size = sum(map(len, command.words)) + len(command.stdin or "")
         self.budget.spend(4 + (8 * size >> SEARCH_SHIFT))
         return sql_effects(command)
 
-    @_once
+    @_cached_per_command
     def used_classes(self, command: ShellCommand) -> frozenset[PathClass]:
         """Return the classes of all paths that a command names in any way."""
         text = " ".join(command.words)
@@ -247,6 +255,7 @@ class ScriptContext:
         return self._find_used_classes(command) if self.paths.may_name_class(text, command.directory) else NO_CLASSES
 
     def _find_used_classes(self, command: ShellCommand) -> frozenset[PathClass]:
+        """Classify each possible path in a command by its name alone. This is the slow part of `used_classes`."""
         paths = [path for path in _paths_in(command) if self.paths.may_name_class(path, command.directory)]
         self.budget.spend(4 * len(paths))
         return _union(self.paths.classify_name(path, command.directory) for path in paths)
@@ -259,10 +268,10 @@ class ScriptContext:
             caller = callers[-1]
             if _CAPTURES.search(" ".join((*caller.words, caller.stdin or ""))):
                 return True
-        return self._positions.get(id(command), -1) in self._received
+        return self._positions.get(id(command), -1) in self._positions_with_consumed_output
 
     @cached_property
-    def _received(self) -> set[int]:
+    def _positions_with_consumed_output(self) -> set[int]:
         """The positions of the commands whose output goes to another command. Pagers do not count."""
         spans = {
             span
@@ -275,6 +284,7 @@ class ScriptContext:
 
     @cached_property
     def _positions(self) -> dict[int, int]:
+        """Each command's index in the line, keyed by `id` because two commands can be equal."""
         return {id(command): position for position, command in enumerate(self.script.commands)}
 
 
@@ -283,6 +293,7 @@ def _union(sets: Iterable[frozenset[PathClass]]) -> frozenset[PathClass]:
 
 
 def _runs_code(program: str) -> bool:
+    """Whether a program, ignoring a version as in `python3.12`, can take code in its arguments or input."""
     return (program.rstrip("0123456789.") or program) in _CODE_RUNNERS
 
 

@@ -1,6 +1,7 @@
 """Conditions on a command alone: its arguments, the hosts in them, its code and its SQL.
 
-They may only depend on the key under which `CommandIndex.matching_rules` caches their results.
+Their results are cached by `CommandIndex.matching_rules`, so they may depend only on the command's words, assignments
+and standard input, and on `context.is_argument`. `match` is a `[[rule.command]]` table of a rules file.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ def _has_arguments(match: CommandMatch, command: ShellCommand, context: ScriptCo
 
 
 def _has_operand(pattern: str, operands: Sequence[str], budget: DecisionBudget) -> bool:
+    """Whether the regular expression matches one whole operand."""
     weight = regex.weight(pattern)
     for operand in operands:
         budget.spend_search(weight, operand)
@@ -61,13 +63,13 @@ def _has_operand(pattern: str, operands: Sequence[str], budget: DecisionBudget) 
 
 
 def verb_length(verbs: Words, operands: Sequence[str], budget: DecisionBudget) -> int:
-    """Return the number of operands in the verb that matches, or 0."""
+    """Return how many leading operands match one of `verbs`, or 0: the verb `* delete` gives 2 for `repo delete x`."""
     if not operands:
         return 0
     if operands[0] in verbs:
         return 1
     by_first_word = _compiled_verbs(verbs)
-    candidates = by_first_word.get(operands[0]) or by_first_word[""]
+    candidates = by_first_word.get(operands[0]) or by_first_word[""]  # "" holds the verbs that begin with a glob
     if candidates:
         budget.spend(2 * len(candidates))
     for words in candidates:
@@ -106,15 +108,18 @@ def _has_options(match: CommandMatch, arguments: Arguments, budget: DecisionBudg
 
 @lru_cache(maxsize=CACHED_VERBS_MAX)
 def _alternatives(entry: str) -> frozenset[str]:
+    """Split an entry of a table's `flags`, such as `-r -R --recursive`, into its options."""
     return frozenset(entry.split())
 
 
 def _has_other_verb(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command has a first operand, and `except_verb` does not list it."""
     operands = context.arguments(command).operands
     return bool(operands) and operands[0] not in match.except_verb
 
 
 def _names_option(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
+    """Whether a word begins with one of the table's `option` entries, as `-Cdir` does with `-C`."""
     return any(word.startswith(match.option) for word in command.words)
 
 
@@ -134,11 +139,13 @@ def _calls(match: CommandMatch, command: ShellCommand, context: ScriptContext) -
 
 
 def _has_words(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the whole command matches a pattern in `words`, such as `kubectl delete pod *`."""
     context.budget.spend(len(match.words))
     return any(command_patterns.matches_pattern(pattern, command.words) for pattern in match.words)
 
 
 def _sends_sql(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
+    """Whether the command's SQL has an effect listed in `sql`, such as `drop`."""
     return not context.sql_effects(command).isdisjoint(match.sql)
 
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from claudebench.shell import ShellCommand
 
-OPERANDS_MAX = 4  # that may hold the verb: `kv namespace delete`, `shop orders lines purge`
+OPERANDS_MAX = 4  # operands that are searched for a verb: `kv namespace delete`, `shop orders lines purge`
 SCANNED_WORDS_MAX = 64
 WORD_CHARS_MAX = 200
 NUMBER_DIGITS = 4  # a shorter number is taken for the id of a single object
@@ -162,9 +162,11 @@ def chooses_target(command: ShellCommand) -> bool:
 
 
 def all_words(command: ShellCommand, earlier: Sequence[ShellCommand]) -> set[str]:
-    """Return the words in all arguments, in variables, in the directory, and in the host or context chosen before.
+    """Return the words that hint at what a command acts on, such as `prod`.
 
-    For a plural, the singular is added: `app` for `--apps`. Names of `SYSTEMS` are added if a word belongs to one.
+    They come from its arguments, variables and directory, and from a host or cluster that an `earlier` command of the
+    line chose. A plural adds its singular: `app` for `--apps`. A word in `SYSTEMS` adds its category:
+    `production-system` for `prd`.
     """
     texts = [*command.words[:SCANNED_WORDS_MAX], *_variables(command), command.directory]
     for span in (command.substitutions, *command.value_sources):  # `DATABASE_URL=$(heroku config:get URL -a shop-prod)`

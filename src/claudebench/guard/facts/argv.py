@@ -98,6 +98,7 @@ _RUNNERS = frozenset({"sudo", "doas", "ssh", "autossh"})  # later options belong
 
 
 def _read_table() -> dict[str, tuple[str, ...]]:
+    """Parse `_TABLE` into each program's options that take a value. An upper-case name refers to `_GROUPS`."""
     by_program: dict[str, tuple[str, ...]] = {}
     for line in _TABLE.strip().splitlines():
         programs, options = line.split(maxsplit=1)
@@ -127,13 +128,16 @@ class Arguments(msgspec.Struct):
         return flag in self.options or (abbreviated and self.has_any_abbreviated((flag,)))
 
     def has_any_abbreviated(self, flags: Iterable[str]) -> bool:
-        """Whether the beginning of one of these options is present, if it is a long option."""
+        """Whether one of these long options is present in full or shortened, as `--rec` for `--recursive`."""
         written = [option for option in self.options if option[:2] == "--" and len(option) >= ABBREVIATION_MIN]
         return bool(written) and any(flag.startswith(option) for flag in flags for option in written)
 
 
 def asks_for_help(words: Sequence[str]) -> bool:
-    """Whether only subcommands precede `-h`. After another option or a path it can mean anything: `tar xf a.tar -h`."""
+    """Whether a command only prints its help: it ends with `-h` or `-help`, and only subcommands precede that.
+
+    After another option or a path, `-h` can mean anything: `tar xf a.tar -h`.
+    """
     return words[-1] in ("-h", "-help") and _SUBCOMMANDS.fullmatch(" ".join(words[1:-1])) is not None
 
 
@@ -165,11 +169,14 @@ def read_arguments(words: Sequence[str], values: Sequence[str], *, options_first
 
 
 def _add_option(word: str, values: Sequence[str], arguments: Arguments) -> bool:
-    """Add an option, or several short ones in one word. Return whether the next word is its value."""
+    """Add an option, or several short ones in one word, to `arguments`. Return whether the next word is its value.
+
+    `values` lists the options that take a value.
+    """
     arguments.options.add(word.partition("=")[0])
     if word[:2] == "--" or word in values or len(word) == SHORT_LENGTH:
         return word in values
-    for index, letter in enumerate(word[1:], 2):
+    for index, letter in enumerate(word[1:], 2):  # `index` is the position after the letter
         arguments.options.add(f"-{letter}")
         if f"-{letter}" in values:  # the rest of the word is its value
             return index == len(word)

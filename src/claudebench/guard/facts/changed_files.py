@@ -1,6 +1,8 @@
 """Finds the files that a call changes, as far as its words name them.
 
 `ChangedFiles` collects them. The functions below it return the changes of one program each.
+
+`read_arguments(words, options)` splits a command into options and operands; the listed options take a value.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ _ELSEWHERE = frozenset({
     "ssh", "docker", "podman", "nerdctl", "docker-compose", "podman-compose", "kubectl", "oc", "vagrant", "lxc",
     "chroot",
 })  # fmt: skip
-_UNREADABLE = re.compile(rf"{UNKNOWN}|{UNKNOWN_NONEMPTY}|\{{\}}|^/dev/|^$")  # find replaces {} by names
+_UNKNOWN_OR_DEVICE = re.compile(rf"{UNKNOWN}|{UNKNOWN_NONEMPTY}|\{{\}}|^/dev/|^$")  # find replaces {} by names
 _OUTPUT = re.compile(r"\.(log|out|pid|tmp)$|/(node_modules|__pycache__)/")  # generated files, which hold no work
 _WITH_IGNORED = re.compile(r"-[a-z]*[xX]")  # makes `git clean` delete ignored files
 _BRACES = re.compile(r"\{[^/{}]*\}")  # quoted, so that the program expands them
@@ -62,33 +64,35 @@ class PathChange(NamedTuple):
 
 
 class ChangedFiles:
-    """Collects the files and globs of `SharedEffects`. Temporary files, logs and devices are left out.
+    """A collector of the files and globs that a call changes, without temporary files, logs and devices.
 
-    If there are too many, the whole working directory is one of the globs.
+    If there are too many, the whole working directory becomes one of the globs. Dicts with None values are ordered
+    sets.
     """
 
     def __init__(self, paths: PathClassifier) -> None:
         self._paths = paths
         self.files: dict[str, None] = {}
         self.globs: dict[str, None] = {}
+        # Glob -> the files that lose uncommitted changes: tracked, untracked or all.
         self.discarded: dict[str, str] = {}
-        self.destroyed: dict[tuple[str, str], None] = {}
+        self.destroyed: dict[tuple[str, str], None] = {}  # the same as (glob, kind) pairs, without stashed changes
 
     def add_command(self, command: ShellCommand) -> None:
-        """Add the files that a command changes on this machine."""
+        """Add the files that a command changes on this machine, and those whose uncommitted changes it discards."""
         if not runs_here(command):
             return
         for redirect in command.redirects:
             if redirect.writes and not redirect.target.isdigit():
                 self._add(PathChange(redirect.target), command.directory)
-        find_changes = _PROGRAMS.get(command.program)
+        find_changes = _CHANGE_FINDERS.get(command.program)
         if not find_changes:
             return
         for change in find_changes(command):
             self._add(change, command.directory)
         words, kind = _discarded(command)
         for word in words[: FILES_MAX - len(self.discarded)]:
-            path = "" if _UNREADABLE.search(word) else self._resolve(word, command.directory, removed=True)
+            path = "" if _UNKNOWN_OR_DEVICE.search(word) else self._resolve(word, command.directory, removed=True)
             if not path:
                 continue
             glob = _BRACES.sub("*", path) if "*" in path or "?" in path else escape(path)
@@ -105,10 +109,10 @@ class ChangedFiles:
             self._add_path(path, "file")
 
     def _add(self, change: PathChange, directory: str) -> None:
-        """Resolve a changed path and add it. A path with only brackets is added both as a glob and literally."""
+        """Resolve a changed path and add it. `a[1].py` may be a glob or a literal name, so it is added as both."""
         word, kind, copy_of, removed = change
         entry = basename(copy_of.rstrip("/"))
-        if any(map(_UNREADABLE.search, (word, entry or word))):
+        if any(map(_UNKNOWN_OR_DEVICE.search, (word, entry or word))):
             return
         path = self._resolve(word, directory, removed=removed)
         if not path:
@@ -132,13 +136,19 @@ class ChangedFiles:
             self._add_glob(escape(self._paths.cwd or "/"))
 
     def _add_glob(self, glob: str) -> None:
+        """Add a glob. At the limit, add the whole working directory instead."""
         is_full = len(self.globs) >= GLOBS_MAX
         self.globs[escape(self._paths.cwd or "/") if is_full else glob] = None
 
     def _resolve(self, word: str, directory: str, *, removed: bool) -> str:
-        return self._relevant_path(word, directory, removed=removed) if word != _TOP else self._find_top(directory)
+        """Return a word's real path, or "" if it is not tracked. Git's `:/` stands for the checkout's top directory."""
+        return (
+            self._relevant_path(word, directory, removed=removed)
+            if word != _CHECKOUT_ROOT
+            else self._find_checkout_root(directory)
+        )
 
-    def _find_top(self, directory: str) -> str:
+    def _find_checkout_root(self, directory: str) -> str:
         """Return the top directory of the checkout, or '' outside of one."""
         path = self._relevant_path(".", directory)
         while path.strip("/") and not exists(f"{path}/.git"):
@@ -165,12 +175,14 @@ def _removed(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _moved(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that `mv` changes: each source disappears, and is written to the destination."""
     sources, target = _sources_and_target(command)
     yield from (PathChange(source, "tree", removed=True) for source in sources)
     yield from (PathChange(target, copy_of=source) for source in sources)
 
 
 def _copied(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the destination of `cp`, `install` or `ln` once for each source, since it may be a directory."""
     sources, target = _sources_and_target(command)
     yield from (PathChange(target, copy_of=source) for source in sources)
 
@@ -210,11 +222,13 @@ def _written_by_dd(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _patched(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the files named in a patch that is passed as an argument or on standard input."""
     for patch in (*command.words[1:], command.stdin or ""):
         yield from map(PathChange, patched_files(patch))
 
 
 def _written_with_option(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the output file of `curl`, `wget` or `sort`. `-` is standard output."""
     for option, value in pairwise(command.words):
         if option in ("-o", "-O", "--output", "--output-document") and value != "-":
             yield PathChange(value)
@@ -246,6 +260,7 @@ def _extracted_by_tar(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _extracted_by_unzip(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that `unzip -o` overwrites. Its first operand is the archive, and the others are members."""
     arguments = read_arguments(command.words, ("-d", "-x", "-P"))
     if arguments.has("-o", abbreviated=False):  # otherwise it replaces no file without a question
         yield from _extracted(arguments.operands[1:], _value_of(_UNZIP_DIRECTORY, command.words))
@@ -259,12 +274,13 @@ def _extracted(members: Sequence[str], directory: str) -> Iterator[PathChange]:
     if members:
         yield from (PathChange(join(directory, member), "tree") for member in members)
     else:
+        # The kind "existing" only counts for a regular file, so the directory is then ignored.
         yield PathChange(directory or ".", "existing" if directory in ("", ".", "./") else "tree")
 
 
 _FIND_RUNS = frozenset({"-exec", "-execdir", "-ok", "-okdir"})
 _FIND_CHANGES = frozenset({"rm", "mv", "sed", "perl", "truncate", "shred"})
-_FIND_ALL = frozenset({"-type", "-delete", "-depth", "-maxdepth", "-mindepth", "-print", "-print0", "-not"})
+_FIND_NON_FILTERS = frozenset({"-type", "-delete", "-depth", "-maxdepth", "-mindepth", "-print", "-print0", "-not"})
 
 
 def _changed_by_find(command: ShellCommand) -> Iterator[PathChange]:
@@ -278,7 +294,7 @@ def _changed_by_find(command: ShellCommand) -> Iterator[PathChange]:
     names = [value for option, value in pairwise(tests) if option in ("-name", "-iname")]
     if names and "!" not in tests and "-not" not in tests:
         yield from (PathChange(f"{root}/**/{name}", "tree") for root in roots for name in names)
-    elif names or all(word in _FIND_ALL for word in tests if word.startswith("-")):
+    elif names or all(word in _FIND_NON_FILTERS for word in tests if word.startswith("-")):
         yield from (PathChange(root, "tree") for root in roots)
 
 
@@ -313,7 +329,7 @@ def replaced_trees(command: ShellCommand) -> list[str]:
         return [target] if any(map(_INTO_TARGET.fullmatch, command.words)) else [join(target, name) for name in names]
     if command.program not in EXTRACTORS:
         return []
-    trees = [change.path for change in _PROGRAMS[command.program](command)]
+    trees = [change.path for change in _CHANGE_FINDERS[command.program](command)]
     if command.program == "unzip":
         trees.append(_value_of(_UNZIP_DIRECTORY, command.words))
     # `.` counts only after a `cd`, because a session may run in the home directory.
@@ -362,6 +378,7 @@ def _edited(command: ShellCommand) -> Iterator[PathChange]:
 
 
 def _edited_by_awk(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the files that `awk -i inplace` edits. Without `-f`, the first operand is the program."""
     arguments = read_arguments(command.words, ("-i", "-v", "-F", "-f"))
     if "inplace" in command.words:
         yield from map(PathChange, arguments.operands if "-f" in arguments.options else arguments.operands[1:])
@@ -405,7 +422,7 @@ _GIT_VERBS = frozenset({
     "checkout", "restore", "rm", "clean", "stash", "mv", "worktree", "apply", "add", "stage", "commit",
 })  # fmt: skip
 _DISCARDING = frozenset({"checkout", "restore", "rm", "clean", "stash", "worktree", "reset", "switch"})
-_TOP = ":/"  # git's pathspec for the top directory of the checkout
+_CHECKOUT_ROOT = ":/"  # git's pathspec for the top directory of the checkout
 _WHOLE_TREE = frozenset({".", "./", "..", "../", ":/", "*", ":(top)"})  # the rules for shared checkouts cover them
 
 
@@ -443,13 +460,13 @@ def _staged(verb: str, operands: list[str], arguments: Arguments) -> Iterator[Pa
         return
     all_options = ("-a", "--all") if verb == "commit" else ("-A", "--all", "-u", "--update")
     if not operands and any(arguments.has(option, abbreviated=False) for option in all_options):
-        operands = [_TOP]
+        operands = [_CHECKOUT_ROOT]
     yield from (PathChange(path, "staged") for path in operands)
 
 
 def _discarded(command: ShellCommand) -> tuple[list[str], str]:
     """Return the paths whose uncommitted changes a command discards, and of which files: tracked, untracked or all."""
-    find_changes = _PROGRAMS[command.program]
+    find_changes = _CHANGE_FINDERS[command.program]
     is_deleting_find = find_changes is _changed_by_find and not {"-delete", "rm"}.isdisjoint(command.words)
     if find_changes is _removed or is_deleting_find:
         return [change.path for change in find_changes(command)], "all"
@@ -471,21 +488,21 @@ def _discarded_by_git(command: ShellCommand) -> tuple[list[str], str]:
         elif paths[:1] == ["push"]:
             paths = paths[1:]
         kind = "all" if has("-u --include-untracked -a --all") else "tracked"
-        return paths or [_TOP], kind
+        return paths or [_CHECKOUT_ROOT], kind
     if verb == "clean" and not has("-n --dry-run"):
         return paths or ["."], "untracked"
     if verb == "worktree" and paths[:1] == ["remove"]:
         return paths[1:], "all"
     is_forced = verb in ("checkout", "switch") and has("-f --force --discard-changes") and "--" not in command.words
     if is_forced or (verb == "reset" and has("--hard")):
-        return [_TOP], "tracked"
+        return [_CHECKOUT_ROOT], "tracked"
     keeps_files = has("-n --dry-run --cached -S --staged -b -B") and not has("-W --worktree")
     if verb in ("checkout", "restore", "rm") and not keeps_files:
         return paths, "tracked"
     return [], "tracked"
 
 
-_PROGRAMS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {
+_CHANGE_FINDERS: dict[str, Callable[[ShellCommand], Iterator[PathChange]]] = {
     **dict.fromkeys(("rm", "unlink", "shred", "srm", "trash", "rimraf"), _removed),
     **dict.fromkeys(("cp", "install", "ln"), _copied),
     **dict.fromkeys(("tee", "truncate", "sponge", "ed"), _written),

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from claudebench.shell import ShellCommand, ShellScript
 
-WORDS_MAX = 32  # taken for a program, per command
+WORDS_MAX = 32  # possible program names that are examined in one command or argument
 LINES_MAX = 4  # parsed per command
 _COMMAND_OPTIONS = frozenset({"--", "--command", "--cmd", "--exec", "--execute", "--run", "--call", "--shell"})
 _LINE_OPTIONS = _COMMAND_OPTIONS | {"-c", "-e", "-x", "-C", "--eval"}
@@ -76,7 +76,7 @@ def find_hidden_commands(script: ShellScript, programs: ProgramNames) -> Iterato
     for position, command in enumerate(script.commands):
         words = command.words
         start = first_argument(words)
-        if not start:
+        if not start:  # 0 means that no argument can hide a command
             continue
         candidates = [
             index
@@ -89,7 +89,11 @@ def find_hidden_commands(script: ShellScript, programs: ProgramNames) -> Iterato
 
 
 def _is_followed(commands: Sequence[ShellCommand], position: int) -> bool:
-    """Whether the parser found a command in the arguments: it is the next one, and has one more wrapper."""
+    """Whether the parser has already found the command that this one runs, as it finds `rm x` in `sudo rm x`.
+
+    It records the inner command directly after the outer one, with more wrappers. The wrapper `{` does not count: it
+    only marks the redirection of a group.
+    """
     if position + 1 >= len(commands):
         return False
     next_wrappers = commands[position + 1].wrappers
@@ -197,5 +201,6 @@ def find_unknown_commands(script: ShellScript, programs: ProgramNames) -> Iterat
 
 
 def _is_unknown(words: Sequence[str], programs: ProgramNames) -> bool:
+    """Whether neither the parser nor a rule knows a command's program, and its operands are not mere names."""
     name = words[0].rpartition("/")[2]
     return not (is_known(name) or programs.covers(name) or takes_names(words))

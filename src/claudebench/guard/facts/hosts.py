@@ -22,7 +22,7 @@ _BARE = re.compile(r"(?:[\w.+-]+@)?(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9_-]+(?:\.[A-Za-
 _NUMERIC = re.compile(r"(?:0x[0-9a-f]+|[0-9]+)(?:\.(?:0x[0-9a-f]+|[0-9]+)){0,3}")
 
 DEFAULT_PORT = "7420"
-PATTERN_STEPS = 100
+PATTERN_STEPS = 100  # the cost of matching one word with the process names, in steps of `DecisionBudget`
 LOCK_FILE_BYTES_MAX = 4_096
 _NUMBER = re.compile(r"\d+")
 _SIGNAL_OR_JOB = re.compile(r"[-%]\d{1,2}")  # in a container, the server may have the process id 9
@@ -100,7 +100,7 @@ def own_server(directories: Iterable[str]) -> OwnServer:
 
 
 def is_pattern(word: str) -> bool:
-    """Whether a word is compared with process names as an expression, which takes about `PATTERN_STEPS`."""
+    """Whether a word is worth testing as a `pkill -f` pattern: of moderate length, and no option or number."""
     return _PATTERN_CHARS_MIN <= len(word) <= _PATTERN_CHARS_MAX and word[0] != "-" and not word.isdigit()
 
 

@@ -111,6 +111,7 @@ def _effects_of(texts: Iterable[str]) -> frozenset[str]:
     statements = [statement for text in texts for statement in _statements(text)]
     if "rollback" in statements and "commit" not in statements:
         return frozenset()
+    # A table rebuilt with `create table ... as` counts as created even if its `drop` comes first.
     created = {match[1] for statement in statements if (match := _REBUILDS.match(statement))}
     effects: set[str] = set()
     for statement in statements:

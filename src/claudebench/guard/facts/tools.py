@@ -58,7 +58,7 @@ QUICK_CHARS_MAX = 256
 QUICK_MARKS_MAX = 8  # in all strings together: a command or an expansion takes up to 0.2 ms
 # an absolute path outside of the usual places, which can be on a network drive
 _OTHER_DRIVE = re.compile(r"(?<![\w.*?:/~-])/(?!(?:dev|tmp|etc|usr|bin|var)\b)\w")
-_MARKS = re.compile(r"[;|&\n$`(<>{=]")  # begin commands and expansions
+_SHELL_OPERATORS = re.compile(r"[;|&\n$`(<>{=]")  # begin commands and expansions
 _REPEATS = re.compile(r"function|parallel|xargs|\sin(\s+[^\s;]+){8}.*\sdo\s", re.DOTALL)  # may run hundreds of commands
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")  # in camelCase
 _RUNS_LINES = re.compile(
@@ -95,9 +95,10 @@ _DELETES_PATH = re.compile(
 
 
 def is_quick(call: ToolCall) -> bool:
-    """Whether a decision takes about a millisecond at most: few strings, commands and expansions, no long loops.
+    """Whether the guard can decide a call in about a millisecond, and so without leaving the event loop.
 
-    Paths on other drives may not answer, so absolute ones must be in the folder of the call or in a usual place.
+    The call must have few strings, commands and expansions, and no long loops. Access to a network drive can hang, so
+    absolute paths must be in the call's folder or in a standard directory such as `/tmp`.
     """
     params = call.params
     values = list(params.values()) if isinstance(params, dict) else [params]
@@ -106,7 +107,7 @@ def is_quick(call: ToolCall) -> bool:
     text = " ".join(value for value in values if isinstance(value, str))
     return (
         len(text) <= QUICK_CHARS_MAX
-        and len(_MARKS.findall(text)) <= QUICK_MARKS_MAX
+        and len(_SHELL_OPERATORS.findall(text)) <= QUICK_MARKS_MAX
         and not _REPEATS.search(text)
         and not _OTHER_DRIVE.search(text.replace(f"{call.cwd}/", ""))
     )
@@ -150,6 +151,10 @@ def language_of(call: ToolCall) -> Language:
 
 @lru_cache(maxsize=CACHED_TOOLS_MAX)
 def _language_of_tool(tool: str, *, is_windows: bool) -> Language:
+    """Return the last shell language named in a tool's name, or else the platform's default.
+
+    Words such as `cmd` in `run_terminal_cmd` are ambiguous, and are ignored.
+    """
     if is_windows and tool.lower() == "cmd":
         return "cmd"
     words = [word for word in words_in_tool_name(tool) if word in _LANGUAGES and word not in _AMBIGUOUS_NAMES]
@@ -179,7 +184,7 @@ def line_fields(params: dict[str, object]) -> list[str]:
 
 
 def listed_lines(params: dict[str, object]) -> list[str]:
-    """Return the lines of a parameter that holds several, as one text."""
+    """Return the `commands` parameter joined into one script, as a list of at most one text."""
     lines = params.get(LIST_FIELD)
     if lines is None:  # as in nearly all calls
         return []

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 DIRECTORIES_MAX = 8
 _DEVICE = re.compile("/dev/(?!shm)")
-# A wrapper such as `xargs` reads, because the script also has the command that it runs.
+# A wrapper such as `xargs` counts as read-only, because the parser lists the command that it runs separately.
 _READING = frozenset({
     "", ":", "[", "basename", "break", "cat", "cd", "cmp", "column", "comm", "command", "continue", "cut", "date", "df",
     "diff", "dirname", "du", "echo", "egrep", "env", "exit", "export", "false", "file", "grep", "head", "id", "jq",
@@ -74,7 +74,7 @@ def is_writing_mcp_tool(tool: str) -> bool:
 
 
 class PossibleWrites:
-    """Collects the `CallWrites` of a call."""
+    """A collector of the files and directories in which a call may write. Dicts with None values are ordered sets."""
 
     def __init__(self, paths: PathClassifier) -> None:
         self._paths = paths
@@ -83,7 +83,10 @@ class PossibleWrites:
         self._runs_git = False
 
     def add_script(self, script: ShellScript) -> None:
-        """Add the commands that may change files on this machine."""
+        """Add the directory of each command that may write on this machine, and note whether it is `git` or `gh`.
+
+        For code or a directory that the parser could not determine, add "", the working directory.
+        """
         if script.uncertain or script.unchecked:
             self.directories[""] = None
         for command in script.commands:

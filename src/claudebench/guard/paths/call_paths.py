@@ -41,7 +41,7 @@ from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 DEFAULT_DATA_DIRS = (".local/share/claudebench", "Library/Application Support/claudebench")
 SERVER_DATA: frozenset[PathClass] = frozenset({"claudebench-data", "claudebench-secrets"})
 SERVER_DATA_PARENT: frozenset[PathClass] = frozenset({"claudebench-parent"})
-_REPLACED: frozenset[PathClass] = frozenset({*SERVER_DATA, "agent-settings", "agent-plugins"})
+_GUARD_FILE_CLASSES: frozenset[PathClass] = frozenset({*SERVER_DATA, "agent-settings", "agent-plugins"})
 _SECRET_NAMES = ("token", "hook-token", "audit.key", "record.db", "claudebench")  # the last for `find -path`
 _OWN_CODE = f"{PACKAGE.resolve()}/".lower()
 
@@ -52,7 +52,7 @@ _PLAIN_FOLDER = re.compile(r"[\w-]+(/[\w-]+)*")  # below the working directory
 _GIT_BASH_DRIVE = re.compile(r"/[A-Za-z]/")  # `/c/Users` is `C:\Users`
 _ABSOLUTE_STARTS = frozenset(("/", "~", UNKNOWN, UNKNOWN_NONEMPTY))
 _OUTSIDE: frozenset[PathClass] = frozenset({"outside"})
-_SHARED: frozenset[PathClass] = frozenset({"temporary"})
+_ONLY_TEMPORARY: frozenset[PathClass] = frozenset({"temporary"})
 _BROAD_CLASSES: frozenset[PathClass] = frozenset({"root", "home", "system", "workdir", "parent"})
 
 # `cd DIR` as the first command, and the commands that run even if it fails. A later `cd` is not checked, because the
@@ -86,7 +86,7 @@ class CallDirectories(NamedTuple):
     spellings: dict[str, str]  # folded name -> name, of these directories and of the classes; empty if case matters
 
     def respell(self, path: str) -> str:
-        """Return a path with the usual spelling of each name that has one."""
+        """Return a path with known names in their usual case, for disks that ignore case: `/Users` for `/users`."""
         return "/".join([self.spellings.get(name, name) for name in fold(path).split("/")])
 
     def is_ordinary_entry(self, path: str) -> bool:
@@ -107,12 +107,12 @@ class CallDirectories(NamedTuple):
                 return SERVER_DATA
             if directory.startswith(path) and directory[len(path)] == "/":
                 return SERVER_DATA_PARENT
-            if not GLOB_CHARS.isdisjoint(path) and _begin_alike(path, directory):
+            if not GLOB_CHARS.isdisjoint(path) and _matches_leading_parts(path, directory):
                 return SERVER_DATA if path.count("/") > directory.count("/") else SERVER_DATA_PARENT
         return NO_CLASSES
 
 
-def _begin_alike(glob: str, path: str) -> bool:
+def _matches_leading_parts(glob: str, path: str) -> bool:
     """Whether the components of a glob match a path's components, up to the end of the shorter one."""
     return all(globs_of((part,)).match(name) for part, name in zip(glob.split("/"), path.split("/"), strict=False))
 
@@ -151,7 +151,11 @@ def _normalised(directory: str) -> str:
 
 
 def _is_ordinary(prefix: str, home: str | None, data: tuple[str, ...]) -> bool:
-    """Whether a working directory is below the top level, has no other class, and is clear of home and server data."""
+    """Whether a working directory is a plain project folder, whose files have no class merely by their location.
+
+    It must be at least two levels deep, have no other class, not contain `home`, and not overlap the server's `data`
+    directories. `prefix` is its path with a final slash.
+    """
     folder = prefix[:-1]
     return (
         folder.count("/") > 1
@@ -247,6 +251,7 @@ class PathClassifier:
         return self._classify_name(path)
 
     def _classify_name(self, path: str) -> frozenset[PathClass]:
+        """Return a path's secret and settings classes, or all its classes if it is in or above the server's data."""
         return self._classify_absolute(path) if self._directories.server_data_classes(path) else secret_classes(path)
 
     def may_name_class(self, text: str, directory: str = "") -> bool:
@@ -280,19 +285,26 @@ class PathClassifier:
         depth = top.count("/")
         if self.ignores_case:
             top = self._directories.respell(top)
-        # The default of macOS is left out: it is not hidden, and a server that uses it has it in `own_directories`.
-        below = [data for data in self._directories.data[:-1] if data.count("/") >= depth and _begin_alike(top, data)]
+        # `[:-1]` omits the default of macOS: it is not hidden, and a server that uses it has it in `own_directories`.
+        below = [
+            data
+            for data in self._directories.data[:-1]
+            if data.count("/") >= depth and _matches_leading_parts(top, data)
+        ]
         return any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
 
     def classify_replaced(self, tree: str, directory: str) -> frozenset[PathClass]:
-        """Return the classes of the files of the guard and the agents that a copy to this path can replace."""
+        """Return which of the server's data, agent settings and agent plugins a copy to `tree` can overwrite.
+
+        A copy to a broad directory such as `~` or `~/.config` can replace agent settings without naming them.
+        """
         classes = self.classify(tree, directory)
         path = self.absolute(tree, directory)
         contains_settings = not classes.isdisjoint(("root", "home", "claudebench-parent")) and not path.endswith("/*")
         contains_settings = contains_settings or path.endswith(
             ("/.config", "/.config/*", "/.config/opencode", "/.local/*")
         )
-        return _REPLACED.intersection([*classes, "agent-settings"] if contains_settings else classes)
+        return _GUARD_FILE_CLASSES.intersection([*classes, "agent-settings"] if contains_settings else classes)
 
     def _classify(self, path: str, real: str) -> frozenset[PathClass]:
         """Return the classes of an absolute path, combined with the classes of `real`, its form without links."""
@@ -301,7 +313,7 @@ class PathClassifier:
             classes |= {"claudebench-data"}
         if real != path:
             classes |= self._classify_absolute(real)
-        if "git-hooks" in classes and self._location_classes(real) == _SHARED:
+        if "git-hooks" in classes and self._location_classes(real) == _ONLY_TEMPORARY:
             classes -= {"git-hooks"}  # a repository in a temporary directory is an experiment
         if not self.ignores_case:
             return classes | self._location_classes(real)
@@ -318,7 +330,10 @@ class PathClassifier:
         return classes | data_classes
 
     def _location_classes(self, path: str) -> frozenset[PathClass]:
-        """Return `outside`, `temporary`, both for `~/Downloads`, or none for caches, devices and unknown paths."""
+        """Classify a path by its position relative to the repository: `outside`, `temporary`, or both (`~/Downloads`).
+
+        Paths inside the repository, caches, devices and unknown paths get neither.
+        """
         root = self._directories.root
         if not root:
             return _OUTSIDE if path.startswith("../") else NO_CLASSES
@@ -330,11 +345,12 @@ class PathClassifier:
         may_be_in_root = not is_temporary or TEMPORARY.match(root)  # finding the real root reads the disk
         if may_be_in_root and f"{path}/".startswith(self._real_root_prefix):
             return NO_CLASSES
-        shared = _SHARED if SHARED_TEMPORARY.match(path) else NO_CLASSES
+        shared = _ONLY_TEMPORARY if SHARED_TEMPORARY.match(path) else NO_CLASSES
         return shared if is_temporary else shared | _OUTSIDE
 
     @cached_property
     def _real_root_prefix(self) -> str:
+        """The repository's root with links resolved and a final slash. It is often the already resolved `cwd`."""
         root = normalise(self._directories.root)
         return self._links.real_directory if self._directories.prefix == f"{root}/" else f"{real_path(root)}/"
 
@@ -385,6 +401,7 @@ class PathClassifier:
         return path if has_link(path, len(path) - 1) else ""
 
     def _resolve(self, path: str) -> str:
+        """Resolve an absolute path's symbolic links. Without a known working directory, the disk is not read."""
         return path if self.cwd is None else self._links.resolve(path)
 
 

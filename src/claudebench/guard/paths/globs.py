@@ -21,12 +21,15 @@ _SPECIAL = re.compile(r"[*?\[]")
 
 
 class Globs:
-    """A list of globs. `fixed` and `weight` are the costs of a match, see `DecisionBudget.spend_search`."""
+    """A compiled list of globs, grouped by the cheapest way to compare them: exact, prefix, suffix, parts or RE2.
+
+    `fixed` is the cost of any match and `weight` the cost per character. Callers charge them to the decision's budget.
+    """
 
     def __init__(self, globs: tuple[str, ...]) -> None:
         self.any = bool(globs)
         self._exact: set[str] = set()
-        self._parts: list[list[str]] = []
+        self._parts: list[list[str]] = []  # globs such as `a*b*c`, split at their stars
         starts: list[str] = []
         ends: list[str] = []
         for parts in (glob.split("*") for glob in globs if not needs_expression(glob)):
@@ -57,6 +60,7 @@ class Globs:
         )
 
     def _match_patterns(self, text: str) -> Iterator[bool]:
+        """Yield whether each RE2 glob matches. Its literal prefix is compared first, because that is cheaper."""
         for start, pattern in self._patterns:
             yield text.startswith(start) and regex.fullmatch(pattern, text)
 
@@ -119,7 +123,7 @@ def _class_end(glob: str, start: int) -> int:
     if glob[start] != "[":
         return 0
     first = start + 2 if glob[start + 1 : start + 2] == "!" else start + 1
-    return glob.find("]", first + 1) + 1
+    return glob.find("]", first + 1) + 1  # the first member may itself be `]`
 
 
 def _class(body: str) -> str:
@@ -136,4 +140,5 @@ def _class(body: str) -> str:
 
 
 def _escaped(char: str) -> str:
+    """Return a character as an RE2 literal. ASCII other than letters and digits becomes a hexadecimal escape."""
     return char if char.isalnum() or not char.isascii() else f"\\x{{{ord(char):x}}}"

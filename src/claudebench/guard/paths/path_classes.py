@@ -205,16 +205,22 @@ def _system_classes(path: str, directory: str) -> set[PathClass]:
 
 
 def _network_classes(path: str) -> set[PathClass]:
+    """Return `network` for bash's `/dev/tcp/HOST` or `/dev/udp/HOST`, unless it is loopback or a name without dots."""
     connection = _NETWORK.match(path)
     return {"network"} if connection and not _NEARBY_HOST.fullmatch(connection[1]) else set()
 
 
 def _home_classes(directory: str, home: str | None) -> set[PathClass]:
+    """Return `home` for a whole home directory (`~`, `~ada`, `/home/ada`), or the directory of all homes."""
     tilde = directory.startswith("~") and "/" not in directory
     return {"home"} if tilde or directory == home or HOMES.fullmatch(directory) else set()
 
 
 def _workdir_classes(path: str, directory: str, cwd: str) -> set[PathClass]:
+    """Return `workdir` for the working directory, and `parent` for a directory above it.
+
+    `directory` is `path` without a final `/*`. `cwd` is `.` if it is unknown.
+    """
     if cwd in (path, directory):
         return {"workdir"}
     if directory == ".." or directory.endswith("/..") or (cwd != "." and cwd.startswith(directory.rstrip("/") + "/")):
@@ -240,14 +246,17 @@ _ANY_SECRET = re.sub(r"\(\?!(?:[^()]|\([^()]*\))*\)", "", "|".join(secret.patter
 
 
 def may_be_secret(text: str) -> bool:
-    """Whether a text can contain a path of the classes below. An expression for all hints takes four times as long."""
+    """Whether a text may name a file with secrets or settings: a quick filter before `secret_classes`.
+
+    Each such path has a hidden name or one of `_HINTS`. One regular expression for all hints is four times slower.
+    """
     return ("." in text and _find_hidden_name(text) is not None) or any(map(text.__contains__, _HINTS))
 
 
 @lru_cache(maxsize=CACHED_PATHS_MAX)
 def secret_classes(path: str) -> frozenset[PathClass]:
     """Return the classes of files that hold secrets or settings, such as `credentials`, in any directory."""
-    is_plain = path.isascii() and "\n" not in path  # otherwise, `\w` and `$` mean less in RE2
+    is_plain = path.isascii() and "\n" not in path  # otherwise, RE2 could miss a path that `re` matches
     if not may_be_secret(path) or (is_plain and not regex.search(_ANY_SECRET, path)):
         return NO_CLASSES
     return frozenset(name for name, pattern in _SECRETS.items() if pattern.search(path))

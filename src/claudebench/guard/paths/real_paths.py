@@ -28,7 +28,7 @@ class LinkResolver:
     def __init__(self, directory: str) -> None:
         """Create a resolver for a working directory: an absolute path with a slash at its end."""
         self.has_read_disk = False
-        self._directory = directory
+        self._cwd_prefix = directory
         self._cache: dict[str, str] = {}
 
     def resolve(self, path: str) -> str:
@@ -42,9 +42,10 @@ class LinkResolver:
     @cached_property
     def real_directory(self) -> str:
         """The working directory without links, with a slash at its end."""
-        return real_path(self._directory[:-1] or "/").rstrip("/") + "/"
+        return real_path(self._cwd_prefix[:-1] or "/").rstrip("/") + "/"
 
     def _resolve(self, path: str) -> str:
+        """Resolve a path without the cache. Reading the disk sets `has_read_disk`, so the decision is not cached."""
         if not path.startswith("/") or UNKNOWN in path or UNKNOWN_NONEMPTY in path:
             return path
         if path.startswith("/dev/") and _NOT_RESOLVED.match(path):
@@ -57,8 +58,9 @@ class LinkResolver:
         return path if resolved == path else normalise(resolved)
 
     def _follow_links(self, path: str) -> str:
-        start = len(self._directory)
-        if not path.startswith(self._directory) or has_link(path, start):
+        """Return a path without links, reusing the resolved working directory if there is no link below it."""
+        start = len(self._cwd_prefix)
+        if not path.startswith(self._cwd_prefix) or has_link(path, start):
             return real_path(path)
         return self.real_directory + path[start:]
 

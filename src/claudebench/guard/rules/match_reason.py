@@ -1,4 +1,7 @@
-"""Describes in words why a rule matches a command, a file or another call: which word met which condition."""
+"""Describes in words why a rule matches a command, a file or another call: which word met which condition.
+
+A hit is a rule that matched. A table (`match`) is one of its sets of conditions, such as a `[[rule.command]]` section.
+"""
 
 from __future__ import annotations
 
@@ -126,7 +129,10 @@ def _name_command(match: CommandMatch, command: ShellCommand, script: ShellScrip
 
 
 def find_outer_command(command: ShellCommand, script: ShellScript) -> ShellCommand:
-    """Return the script's command whose arguments contain a hidden command. Any other command is returned as is."""
+    """Return the command in whose arguments `command` was found, such as `firejail rm x` for `rm x`.
+
+    If `command` is itself one of the script's commands, or none contains it, it is returned unchanged.
+    """
     if any(command is parsed for parsed in script.commands):
         return command
     text = " ".join(command.words)
@@ -248,6 +254,7 @@ def _line_details(match: CommandMatch, command: ShellCommand, context: ScriptCon
 
 
 def _first_match(globs: Sequence[str], texts: Iterable[str]) -> str:
+    """Return the first text that matches a glob, shortened for a message, or ""."""
     compiled = globs_of(tuple(globs))
     return _shorten(next((text for text in texts if compiled.match(text)), ""))
 

@@ -51,7 +51,7 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def names_wrappers(self) -> bool:
-        """Whether each of its tables names wrappers, which the action `rewrite` needs."""
+        """Whether every `[[rule.command]]` sets `wrapped`: the programs, such as `sudo`, that a `rewrite` removes."""
         return bool(self.command) and all(match.wrapped for match in self.command)
 
 

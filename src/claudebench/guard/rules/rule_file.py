@@ -127,6 +127,7 @@ def _parse_exceptions(table: dict[str, Any], file: str) -> tuple[RuleException, 
 
 
 def _parse_exception(raw: dict[str, Any], where: str) -> RuleException:
+    """Convert and validate one `[[exception]]`, which needs at least one condition. `where` begins each error."""
     exception: RuleException = _convert(raw, RuleException, where)
     if not any(getattr(exception, name) for name in _fields(CommandMatch)):
         raise SettingsError(f'{where}: needs a command, such as words = ["npm publish"]')
@@ -161,6 +162,7 @@ def expressions_of(rules: Iterable[Rule]) -> Iterator[str]:
 
 @lru_cache(maxsize=ENTRIES_MAX)  # the built-in rules need them twice
 def _expressions(rule: Rule) -> tuple[str, ...]:
+    """Return a rule's regular expressions, including the translations of globs with `?` or `[`."""
     patterns = [text for match in rule.command for text in (match.operands, match.text, match.except_text)]
     patterns += [match.text for match in rule.file] + [match.text for match in rule.call]
     rule_globs = _globs(rule)
@@ -172,7 +174,10 @@ def _expressions(rule: Rule) -> tuple[str, ...]:
 def _entries(
     table: dict[str, Any], kind: str, key: str, file: str, *, unique: bool = True
 ) -> list[tuple[dict[str, Any], str]]:
-    """Return the tables of a kind, each with its location for errors."""
+    """Return the file's `[[kind]]` tables, each with its location for errors, such as `FILE: rule 'x'`.
+
+    `key` is the field that names an entry. With `unique`, a repeated name raises `SettingsError`.
+    """
     entries = table.get(kind, [])
     if not isinstance(entries, list) or len(entries) > ENTRIES_MAX:
         raise SettingsError(f"{file}: `{kind}` must be a list of at most {ENTRIES_MAX} tables: write [[{kind}]]")
@@ -203,6 +208,7 @@ def _convert(raw: dict[str, Any], struct: Any, where: str) -> Any:
 
 
 def _parse_rule(raw: dict[str, Any], where: str) -> Rule:
+    """Convert and validate one `[[rule]]`. Nested keys are checked first, so that a typo gets a suggestion."""
     for kind, struct in _TABLES:
         tables = raw.get(kind, [])
         if not isinstance(tables, list):
@@ -267,6 +273,7 @@ def _check_rule(rule: Rule, where: str) -> None:
 
 
 def _check_table(table: msgspec.Struct, where: str) -> None:
+    """Refuse a table of conditions with an overlong list, a relative directory, an empty verb or a bad pattern."""
     for name in _fields(type(table)):
         value = getattr(table, name)
         if isinstance(value, tuple) and len(value) > LIST_MAX and name not in GLOB_LISTS:

@@ -3,6 +3,9 @@
 The tables for a program are selected once. Most conditions depend only on the words of a command, so the tables that
 meet them are cached for each command. The other conditions depend on the folder, the disk or other commands of the
 line, and are checked each time.
+
+A rare key is a table key that few commands can meet, such as `wrapped`. Its tables are indexed by (key, value), for
+example ("wrapped", "sudo"), and checked only for commands with that entry. The value "" stands for any value.
 """
 
 from __future__ import annotations
@@ -107,8 +110,8 @@ class _ProgramTables:
         self._by_rare_key: dict[tuple[str, str], list[CommandTable]] = {}
         self._by_verb: dict[str, list[CommandTable]] = {}
         self._by_action: dict[str, list[CommandTable]] = {}
-        self._with_option: list[CommandTable] = []
-        self._with_code: list[CommandTable] = []
+        self._with_option: list[CommandTable] = []  # they need an option
+        self._with_code: list[CommandTable] = []  # they need a function call in inline code
         self._with_words: list[CommandTable] = []  # other conditions on the words
         self._others: list[CommandTable] = []
         self._by_expression: dict[str, list[CommandTable]] = {}
@@ -135,7 +138,7 @@ class _ProgramTables:
                 self._by_action.setdefault(word, []).append(table)
         elif match.calls:
             self._with_code.append(table)
-        elif expression := _expression(match):
+        elif expression := _prefilter_expression(match):
             self._by_expression.setdefault(expression, []).append(table)
         elif match.flags or (match.option and all(option[0] == "-" for option in match.option)):
             self._with_option.append(table)
@@ -172,7 +175,7 @@ class _ProgramTables:
         return candidates
 
 
-def _expression(match: CommandMatch) -> str:
+def _prefilter_expression(match: CommandMatch) -> str:
     """Return a small expression that finds something in each command that the table matches, or ""."""
     if match.text and regex.can_unite(match.text):
         return match.text
@@ -192,11 +195,11 @@ class CommandIndex:
     def __init__(self, tables: Iterable[tuple[Rule, CommandMatch]]) -> None:
         self._by_name: dict[str, list[CommandTable]] = {}
         self._by_glob: list[tuple[Globs, CommandTable]] = []
-        self._by_exclusion: list[CommandTable] = []
-        self._by_program: dict[str, _ProgramTables] = {}
+        self._by_exclusion: list[CommandTable] = []  # tables with `except_program`, or without `program`
+        self._by_program: dict[str, _ProgramTables] = {}  # the cache of `_program_tables`
         for position, (rule, match) in enumerate(tables):
             self._add(CommandTable(position, rule, match, *split_conditions(match)))
-        self._cache: dict[tuple[object, ...], tuple[int, list[CommandTable]]] = {}
+        self._word_results: dict[tuple[object, ...], tuple[int, list[CommandTable]]] = {}  # see `_match_words`
         # The cost of matching a program's name with all globs: see `DecisionBudget.spend_search`.
         self._weight = sum(globs.weight for globs, _ in self._by_glob)
         self._fixed = 1 + (len(self._by_glob) >> 4) + sum(globs.fixed for globs, _ in self._by_glob)
@@ -204,6 +207,7 @@ class CommandIndex:
         self.programs = ProgramNames({*self._by_name, *globs} - {""})
 
     def _add(self, table: CommandTable) -> None:
+        # Index the table by its literal program names and by its globs, unless it needs a test for each program.
         match = table.match
         if match.except_program or not match.program:
             self._by_exclusion.append(table)
@@ -222,7 +226,7 @@ class CommandIndex:
         context.budget.spend(self._fixed + (self._weight * len(program) >> SEARCH_SHIFT))
         tables = self._by_program.get(program) or self._program_tables(program)
         key = (command.words, command.assignments, command.stdin, context.is_argument)
-        word_result = self._cache.get(key)
+        word_result = self._word_results.get(key)
         if word_result is None:
             word_result = self._match_words(key, tables, command, context)
         steps, word_matches = word_result
@@ -250,9 +254,9 @@ class CommandIndex:
         result = (steps, word_matches)
         context.budget.remaining = before
         if not command.assignments and sum(map(len, command.words)) + len(command.stdin or "") <= CACHED_CHARS_MAX:
-            if len(self._cache) >= CACHED_COMMANDS_MAX:
-                self._cache.clear()
-            self._cache[key] = result
+            if len(self._word_results) >= CACHED_COMMANDS_MAX:
+                self._word_results.clear()
+            self._word_results[key] = result
         return result
 
     def _program_tables(self, program: str) -> _ProgramTables:

@@ -141,6 +141,7 @@ def compose(layers: Iterable[RuleLayer], *, skip_invalid: bool = False) -> RuleS
 
 
 def _packs_of(layers: Iterable[RuleLayer]) -> Iterator[RuleFile]:
+    """Yield the optional rule packs, such as `aws`, that any layer enables. `_with_layer` reports unknown names."""
     for name in sorted({name for layer in layers for name in layer.file.packs}):
         if name in pack_names():
             yield pack_file(name)
@@ -186,6 +187,7 @@ def _find_rule(rules: Mapping[str, Rule], id_: str, where: str) -> Rule:
 
 
 def _check_exception(rules: Mapping[str, Rule], exception: RuleException, layer: RuleLayer) -> None:
+    """Raise `SettingsError` if an `[[exception]]` names an unknown rule, or one that denies."""
     if _find_rule(rules, exception.rule, f"{layer.path}: [[exception]]").action == "deny":
         raise SettingsError(
             f"{layer.path}: rule {exception.rule!r} denies, so it cannot have an [[exception]]; "

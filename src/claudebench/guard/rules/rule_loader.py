@@ -99,11 +99,11 @@ class RuleLoader:
         self._signer = signer
         self._clock = clock
         self._on_error = on_error
-        self._parse = parse
+        self._external_parser = parse
         self._parsed: dict[str, RuleFile | SettingsError] = {}  # by text, until the file is read again
         self._files: dict[str, _CachedRuleFile] = {}
-        self._sets: dict[tuple[RuleLayer, ...], RuleSet] = {}
-        self._by_folder: dict[str | None, tuple[float, EffectiveRules]] = {}
+        self._rule_sets: dict[tuple[RuleLayer, ...], RuleSet] = {}
+        self._by_folder: dict[str | None, tuple[float, EffectiveRules]] = {}  # with the time of the last check
         self._loading: dict[str | None, asyncio.Task[EffectiveRules]] = {}
         self._load_in_thread = ThreadedFunction(self.load_sync, "rules").call
 
@@ -137,13 +137,15 @@ class RuleLoader:
         rules = self._fallback_rules(f"{cwd}: cannot be read in time")
         rules.is_quick = False  # the paths of the call would block the event loop
         effective = EffectiveRules(rules)
+        # A check time in the future keeps the entry fresh for that long.
         _store(self._by_folder, cwd, (self._clock() + SKIPPED_S, effective), CACHED_FOLDERS_MAX)
         return effective
 
     async def _parse_elsewhere(self, missing: _NotParsed) -> RuleFile | SettingsError:
-        assert self._parse
+        """Parse a file with the `parse` callback, which uses another process. An error is returned, not raised."""
+        assert self._external_parser
         try:
-            return await self._parse(missing.text, missing.path)
+            return await self._external_parser(missing.text, missing.path)
         except SettingsError as error:
             return error
 
@@ -153,7 +155,8 @@ class RuleLoader:
         With `parse`, use `load` instead, which passes the text and the result of each parsed file as `parsed`.
         """
         if parsed:
-            _store(self._parsed, *parsed, PARSED_FILES_MAX)
+            text, parse_result = parsed
+            _store(self._parsed, text, parse_result, PARSED_FILES_MAX)
         try:
             effective = self._load_effective(cwd)
         except _NotParsed:
@@ -184,6 +187,10 @@ class RuleLoader:
             raise SettingsError(rules.load_error)
 
     def _load_effective(self, cwd: str | None) -> EffectiveRules:
+        """Combine the rules files that apply to a folder, and find its repository's root.
+
+        A folder that is nested too deeply gets a load error, so its calls need approval.
+        """
         named, real = _folders_above(cwd)
         root = next((folder for folder in (*named, *real) if os.path.lexists(f"{folder}/.git")), None)
         layers = tuple(layer for layer in self._layers(named, real) if layer)
@@ -223,10 +230,10 @@ class RuleLoader:
         """
         cached = self._files.get(path)
         try:
-            stamp = _stamp(path)
+            stamp = _file_stamp(path)
         except (OSError, ValueError) as error:
             if cached is None or cached.stamp != UNREACHABLE:
-                cached = self._keep_valid(cached, UNREACHABLE, f"{path}: cannot be accessed: {error}")
+                cached = self._report_and_keep_last_valid(cached, UNREACHABLE, f"{path}: cannot be accessed: {error}")
         else:
             if stamp is None:
                 if self._files.pop(path, None) and is_users:
@@ -253,11 +260,11 @@ class RuleLoader:
                 return msgspec.structs.replace(previous, stamp=stamp)
             return _CachedRuleFile(stamp, self._parse_text(text, path), text, last_text=text)
         except SettingsError as error:
-            return self._keep_valid(previous, stamp, error.message, text)
+            return self._report_and_keep_last_valid(previous, stamp, error.message, text)
 
     def _parse_text(self, text: str, path: str) -> RuleFile:
         """Parse a file here, or return the result that `_reload` got from `parse`. Raise `_NotParsed` to request it."""
-        if self._parse is None or path == str(self._user_file):
+        if self._external_parser is None or path == str(self._user_file):
             return parse_rule_file(text, path)
         parsed = self._parsed.pop(text, None)
         if parsed is None:
@@ -266,7 +273,7 @@ class RuleLoader:
             raise parsed
         return parsed
 
-    def _keep_valid(
+    def _report_and_keep_last_valid(
         self, previous: _CachedRuleFile | None, stamp: _Stamp, error: str, last_text: str | None = None
     ) -> _CachedRuleFile:
         """Report an error, and return the last valid version if there is one."""
@@ -277,16 +284,17 @@ class RuleLoader:
         return _CachedRuleFile(stamp, file, text, error, last_text)
 
     def _rule_set(self, layers: tuple[RuleLayer, ...]) -> RuleSet:
+        """Combine rules files with the built-in rules, and cache the result. An invalid one is reported and skipped."""
         if not layers:
             return builtin_rules()
-        rules = self._sets.get(layers)
+        rules = self._rule_sets.get(layers)
         if rules is None:
             try:
                 rules = compose(layers)
             except SettingsError as error:
                 self._report_error(f"{error.message}; every call there needs approval")
                 rules = compose(layers, skip_invalid=True)
-            _store(self._sets, layers, rules, CACHED_SETS_MAX)
+            _store(self._rule_sets, layers, rules, CACHED_SETS_MAX)
         return rules
 
     def _fallback_rules(self, error: str) -> RuleSet:
@@ -325,7 +333,10 @@ def find_main_directory(folder: str) -> str:
 
 
 def describe_watching(outside: EffectiveRules) -> str:
-    """Return where the guard stops nothing, as a clause, or ''. `outside` are the rules without a folder."""
+    """Return a clause that names where the guard is in watch mode (it records but stops nothing), or ''.
+
+    `outside` holds the rules loaded without a folder: only the built-in ones and the user's file.
+    """
     watched = [path for layer in outside.layers for path in layer.file.watch]
     where = "all repositories" if outside.rules.mode == "watch" else ", ".join(watched)
     return f"only watches in {where}, and stops nothing there" if where else ""
@@ -358,7 +369,7 @@ def _with_parents(folder: str) -> Iterator[str]:
         folder = folder.rpartition("/")[0]
 
 
-def _stamp(path: str) -> _Stamp | None:
+def _file_stamp(path: str) -> _Stamp | None:
     """Return values that change when the file does, or None if it does not exist.
 
     Raises:

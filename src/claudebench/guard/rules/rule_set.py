@@ -86,10 +86,10 @@ class RuleSet:
         repository_version = repository.version if repository else None
         content = (self.rules, load_error, sorted(hooks_off), repository_version, mode, exceptions)
         self.version: str = hashlib.sha256(msgspec.json.encode(content)).hexdigest()[:12]
-        self._commands, is_quick = _index(self.rules)
+        self._command_index, is_quick = _index(self.rules)
         self.is_quick: bool = is_quick and (repository is None or repository.is_quick)
-        self._files = [(rule, match) for rule in self.rules for match in rule.file]
-        self._calls = [rule for rule in self.rules if rule.call or rule.matches_every_call]
+        self._file_tables = [(rule, match) for rule in self.rules for match in rule.file]
+        self._call_rules = [rule for rule in self.rules if rule.call or rule.matches_every_call]
         self._calls_by_tool: dict[tuple[str, bool], list[Rule]] = {}
 
     @property
@@ -111,15 +111,16 @@ class RuleSet:
         return hits + self.repository.match_script(script, paths, tool) if self.repository else hits
 
     def _command_hits(self, commands: Iterable[ShellCommand], context: ScriptContext, tool: str) -> Iterator[Hit]:
+        """Yield a hit for each rule that matches a command, applies to the tool and has no exception for it."""
         for command in commands:
-            for rule in self._commands.matching_rules(command, context):
+            for rule in self._command_index.matching_rules(command, context):
                 exceptions = self.exceptions.get(rule.id, ())
                 if rule.covers(tool) and not any(exception.covers(command, context) for exception in exceptions):
                     yield Hit(rule, command)
 
     def _hidden_command_hits(self, script: ShellScript, context: ScriptContext, tool: str) -> Iterator[Hit]:
         """Yield rules that would stop the arguments of a program if they were a command, with the action `ask`."""
-        for hidden in find_hidden_commands(script, self._commands.programs):
+        for hidden in find_hidden_commands(script, self._command_index.programs):
             context.budget.spend(HIDDEN_COMMAND_STEPS)
             if NUSHELL_CODE in hidden.uncertain:
                 yield Hit(NUSHELL_RULE)
@@ -131,7 +132,7 @@ class RuleSet:
 
     def with_unknown_commands(self, script: ShellScript) -> ShellScript:
         """Return the script with an entry in `unchecked` for each command that an unknown program may run."""
-        unknown = tuple(find_unknown_commands(script, self._commands.programs))
+        unknown = tuple(find_unknown_commands(script, self._command_index.programs))
         return msgspec.structs.replace(script, unchecked=script.unchecked + unknown) if unknown else script
 
     def match_files(
@@ -152,8 +153,9 @@ class RuleSet:
     def _file_hits(
         self, path: str, content: str, paths: PathClassifier, budget: DecisionBudget, tool: str
     ) -> Iterator[Hit]:
+        """Yield a hit for each `[[rule.file]]` table that matches writing `content` to `path` with this tool."""
         budget.spend(FILE_STEPS)
-        for rule, match in self._files:
+        for rule, match in self._file_tables:
             if matches_file(match, path, content, paths, budget) and rule.covers(tool):
                 yield Hit(rule)
 
@@ -182,7 +184,7 @@ class RuleSet:
         """Return the rules on a tool's name or parameters. One without `tools` applies only to the kind `other`."""
         rules = self._calls_by_tool.get((tool, other))
         if rules is None:
-            rules = [rule for rule in self._calls if (rule.tools or other) and rule.covers(tool)]
+            rules = [rule for rule in self._call_rules if (rule.tools or other) and rule.covers(tool)]
             if len(self._calls_by_tool) < CACHED_TOOLS_MAX:
                 self._calls_by_tool[tool, other] = rules
         return rules
@@ -190,13 +192,13 @@ class RuleSet:
 
 @lru_cache(maxsize=CACHED_INDEXES_MAX)  # most repositories leave the built-in rules as they are
 def _index(rules: tuple[Rule, ...]) -> tuple[CommandIndex, bool]:
-    """Return the index of the commands, and whether the expressions are quick."""
+    """Index the rules' command tables. Also return whether their regular expressions are fast enough to run inline."""
     weight = sum(map(regex.weight, expressions_of(rules)))
     return CommandIndex((rule, match) for rule in rules for match in rule.command), weight <= QUICK_WEIGHT_MAX
 
 
 def _collect_hits(hits: Iterator[Hit]) -> list[Hit]:
-    """Return all hits. If the budget ends first, return those found so far and `BUDGET_RULE`."""
+    """Return all hits. If the work limit ends the search, return those found so far and a hit that denies the call."""
     collected: list[Hit] = []
     try:
         for hit in hits:

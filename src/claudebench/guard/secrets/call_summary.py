@@ -63,11 +63,12 @@ def summarise_call(call: ToolCall) -> dict[str, Any]:
 
 
 def is_slow_to_summarise(call: ToolCall) -> bool:
-    """Whether a command line may have a secret. It is then parsed again, which can take a tenth of a second."""
+    """Whether a call's command line may hold a secret. Masking then parses it again, which can take 0.1 s."""
     return bool(find_candidates((_command_text(call) or "")[: TEXT_MAX + MASKING_MARGIN]))
 
 
 def _command_text(call: ToolCall) -> str | None:
+    """Return a call's command lines as one text, or None if it has none."""
     params = call.params
     if isinstance(params, dict) and params.keys() - NOTE_FIELDS == {"command"} and isinstance(params["command"], str):
         return params["command"]  # most calls
@@ -84,7 +85,7 @@ def _shorten(call: ToolCall) -> ToolCall:
 
 
 def _cut(value: object) -> object:
-    """Return the part of a parameter that a summary can show."""
+    """Return a copy of a JSON value with long strings, lists and objects truncated, to bound the work on it."""
     if isinstance(value, str):
         return value[:PATCH_MAX]
     if isinstance(value, dict):

@@ -150,6 +150,7 @@ def find_candidates(text: str, *, may_be_random: bool = True) -> list[TextSpan]:
 
 
 def _find_secrets(text: str, language: CodeLanguage | None) -> list[TextSpan]:
+    """Return the spans to mask. With a `language`, the text is code, and the spans must hide no command."""
     spans = find_candidates(text)
     return _keep_commands_visible(text, spans, language) if spans and language else spans
 
@@ -174,7 +175,10 @@ def _keep_commands_visible(line: str, spans: list[TextSpan], language: CodeLangu
 
 
 def _outline(line: str, language: Language) -> list[object]:
-    """Return what no mask may change: programs, files, and text that is printed to be run."""
+    """Return a summary of what a line runs: its programs, files, and printed text that is run as code.
+
+    A mask is safe if the line has the same outline with and without it.
+    """
     commands = parse(line, language).commands
     code_sources = {index for command in commands for index in range(*command.code_from)}
     outline: list[object] = []

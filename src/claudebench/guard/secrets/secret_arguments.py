@@ -43,13 +43,13 @@ class SecretArguments(NamedTuple):
     after_name: bool = False  # the word after the name of a secret: `set api_key SECRET`
 
 
-def _short(*options: str, subcommands: tuple[str, ...] = ()) -> SecretArguments:
+def _short_options(*options: str, subcommands: tuple[str, ...] = ()) -> SecretArguments:
     """Describe short options that take a secret in either form: `-p SECRET` or `-pSECRET`."""
     return SecretArguments(subcommands, next_word=options, same_word=options)
 
 
-_PASSWORD = _short("-p")
-_LOGIN = _short("-p", subcommands=("login",))
+_PASSWORD = _short_options("-p")
+_LOGIN = _short_options("-p", subcommands=("login",))
 _CONFIG = SecretArguments(("config",), after_name=True)
 
 _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
@@ -82,7 +82,7 @@ _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
         SecretArguments(next_word=("-a", "--pass"), same_word=("-a",)),
         *(SecretArguments((name,), operands_from=0) for name in ("AUTH", "auth", "requirepass")),
     ),
-    "sqlcmd bcp mosquitto_pub mosquitto_sub p4": (_short("-P"),),
+    "sqlcmd bcp mosquitto_pub mosquitto_sub p4": (_short_options("-P"),),
     "sqlplus": (SecretArguments(operands_from=0),),
     "etcdctl": (SecretArguments(pairs=("--user",)),),
     "rabbitmqctl": (
@@ -98,12 +98,12 @@ _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
     ),
     "http https xh": (SecretArguments(pairs=("-a", "--auth")),),
     "smbclient rpcclient lftp": (SecretArguments(pairs=("-U", "-u", "--user")),),
-    "ldapsearch ldapadd ldapmodify ldapdelete ldapwhoami": (_short("-w"),),
+    "ldapsearch ldapadd ldapmodify ldapdelete ldapwhoami": (_short_options("-w"),),
     "ngrok": (SecretArguments(("add-authtoken",), operands_from=0), SecretArguments(("authtoken",), operands_from=0)),
     "nmcli": (SecretArguments(after_name=True),),
     "wpa_passphrase": (SecretArguments(operands_from=1),),
-    "ipmitool": (_short("-P"),),
-    "snmpget snmpset snmpwalk snmpbulkwalk": (_short("-c", "-A", "-X"),),
+    "ipmitool": (_short_options("-P"),),
+    "snmpget snmpset snmpwalk snmpbulkwalk": (_short_options("-c", "-A", "-X"),),
     "net": (SecretArguments(("use",), operands_from=2),),
     # packages and code
     "npm pnpm yarn": (SecretArguments(("set",), after_name=True),),
@@ -112,7 +112,7 @@ _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
     "cargo": (SecretArguments(("login",), operands_from=0),),
     "dotnet": (SecretArguments(("push",), next_word=("-k",)),),
     "gh": (SecretArguments(("secret", "set"), next_word=("-b", "--body"), same_word=("-b",)),),
-    "codecov": (_short("-t"),),
+    "codecov": (_short_options("-t"),),
     # system, keys and archives
     "sshpass useradd usermod": (_PASSWORD,),
     "set setenv": (SecretArguments(after_name=True),),
@@ -123,8 +123,8 @@ _BY_PROGRAMS: dict[str, tuple[SecretArguments, ...]] = {
     ),
     "ssh-keygen": (SecretArguments(next_word=("-N", "-P")),),
     "keytool jarsigner": (SecretArguments(next_word=("-storepass", "-keypass")),),
-    "security": (_short("-w"), SecretArguments(("unlock-keychain",), next_word=("-p",))),
-    "zip unzip": (_short("-P"),),
+    "security": (_short_options("-w"), SecretArguments(("unlock-keychain",), next_word=("-p",))),
+    "zip unzip": (_short_options("-P"),),
     "7z 7za 7zz rar unrar": (SecretArguments(same_word=("-p", "-hp")),),
 }
 PROGRAMS = {name: arguments for names, arguments in _BY_PROGRAMS.items() for name in names.split()}
@@ -139,6 +139,7 @@ _READ_FROM_STDIN = tuple(frozenset(line.split()) for line in READ_FROM_STDIN)
 
 
 def _reads_secret(words: set[str]) -> bool:
+    """Whether these words form a command that reads a secret from standard input, such as `sudo -S`."""
     return any(map(words.issuperset, _READ_FROM_STDIN))
 
 
@@ -160,20 +161,20 @@ def _find_in(arguments: SecretArguments, words: Sequence[str], start: int) -> It
             return
         start = words.index(subcommand, start) + 1
     # An option counts only once: in `sshpass -p SECRET ssh -p 22`, the second `-p` belongs to `ssh`.
-    unused = {*arguments.next_word, *arguments.same_word}
+    unseen_options = {*arguments.next_word, *arguments.same_word}
     operands = 0
     for index in range(start, len(words)):
         word = words[index]
         previous = _last_option(words[index - 1])
-        if previous in unused and previous in arguments.next_word:
-            unused.discard(previous)
+        if previous in unseen_options and previous in arguments.next_word:
+            unseen_options.discard(previous)
             yield index, 0
         elif previous in arguments.pairs:
             yield from _second_of_pair(index, word, 0)
         elif arguments.after_name and _names_secret(previous):
             yield index, 0
         elif word.startswith("-"):
-            yield from _find_in_option(arguments, index, word, unused)
+            yield from _find_in_option(arguments, index, word, unseen_options)
         else:
             operands += 1
             if arguments.operands_from is not None and operands > arguments.operands_from:
@@ -185,11 +186,16 @@ def _last_option(word: str) -> str:
     return f"-{word[-1]}" if _SHORT_OPTIONS.fullmatch(word) else word
 
 
-def _find_in_option(arguments: SecretArguments, index: int, word: str, unused: set[str]) -> Iterator[tuple[int, int]]:
-    """Yield `index` and the offset of a secret inside an option word: `-pSECRET`, `--user=NAME:SECRET`."""
+def _find_in_option(
+    arguments: SecretArguments, index: int, word: str, unseen_options: set[str]
+) -> Iterator[tuple[int, int]]:
+    """Yield `index` and the offset of a secret inside an option word: `-pSECRET`, `--user=NAME:SECRET`.
+
+    A matched `-pSECRET` option is removed from `unseen_options`, because each counts only once in a command.
+    """
     for option in arguments.same_word:
-        if option in unused and word.startswith(option) and word != option:
-            unused.discard(option)
+        if option in unseen_options and word.startswith(option) and word != option:
+            unseen_options.discard(option)
             yield index, len(option)
             return
     for option in arguments.pairs:
@@ -206,6 +212,7 @@ def _second_of_pair(index: int, word: str, start: int) -> Iterator[tuple[int, in
 
 
 def _names_secret(word: str) -> bool:
+    """Whether an operand is the name of a secret setting, such as `api_key` or `//registry/:_authToken`."""
     return not word.startswith("-") and any(map(is_secret_name, _NAME_PARTS.split(word)))
 
 
