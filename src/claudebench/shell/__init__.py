@@ -14,6 +14,9 @@ reason why they may be incomplete or wrong.
 
 Work is bounded by `limits`. Exceeding a limit is a reason for uncertainty, and so is a program name that depends on a
 variable whose value is not certain.
+
+To visit or follow code is to record the commands that it would run. A value is `sure` if it is certain rather than
+likely. Its sources are the commands whose output it contains.
 """
 
 from claudebench.shell.bash.nested_shells import SHELLS

@@ -37,6 +37,7 @@ class ExpandedWord(msgspec.Struct, frozen=True, gc=False):
 
 
 def substitutions_of(words: Iterable[ExpandedWord]) -> tuple[IndexRange, ...]:
+    """Return the index ranges of the recorded commands whose output is in these words, as with `$(...)`."""
     return tuple([word.substitutions for word in words if word.substitutions != EMPTY_RANGE])
 
 
@@ -62,4 +63,5 @@ class CommandBuilder(msgspec.Struct):
         return self.words[0].text.rpartition("/")[2]
 
     def without_input(self) -> CommandBuilder:
+        """Return a copy that reads nothing. With `stdin=None`, it would inherit the shell's input."""
         return replace(self, stdin=Stdin())

@@ -38,6 +38,7 @@ def parse(line: str, language: Language = "bash") -> ShellScript:
 
 
 def _parse(line: str, language: Language) -> ShellScript:
+    """Parse a line without the cache. Bash that looks like fish or PowerShell is also read in that language."""
     if len(line[: LINE_BYTES_MAX + 1].encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX:
         return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes",), is_partial=True)
     state = ParseState()
@@ -79,6 +80,7 @@ _parse_cached = lru_cache(maxsize=CACHED_LINES_MAX)(_parse)
 
 
 def _script_of(state: ParseState) -> ShellScript:
+    """Build the result. A reason in `state.uncertain` maps to True if a limit left commands unread."""
     is_partial = any(state.uncertain.values())
     return ShellScript(tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked), is_partial)
 

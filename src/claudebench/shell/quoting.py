@@ -109,7 +109,7 @@ def _ansi_char(code: str) -> str:
 
 
 def insert_variables(code: str) -> str:
-    """Return shell code with a variable for each text that is known only at run time."""
+    """Replace each placeholder for unknown text by `$_`, so that it stays unknown when the code is parsed again."""
     return code.replace(UNKNOWN, "$_").replace(UNKNOWN_NONEMPTY, "$_")
 
 

@@ -62,6 +62,7 @@ class VariableValue(NamedTuple):
 
     @property
     def has_known_length(self) -> bool:
+        """Whether the number of items is certain. An uncertain item may expand to no word or to several."""
         return all(item.sure for item in self.items or ())
 
 
@@ -128,7 +129,7 @@ class Scope(msgspec.Struct):
         self.hidden = outer
 
     def hide(self, name: str) -> None:
-        """Let a new local variable hide the one of this name."""
+        """Save a variable's value before `local` shadows it, so that it is restored when the function ends."""
         self.hidden.setdefault(name, (self.variables.get(name), self.sources_of(name)))
 
     def value(self, name: str) -> VariableValue:
@@ -138,9 +139,11 @@ class Scope(msgspec.Struct):
         return self._argument(name) if name.isdigit() else _from_environment(name)
 
     def is_assigned(self, name: str) -> bool:
+        """Whether the line has set a variable. `$1`, `$2` and so on are stored together under `ARGUMENTS`."""
         return (ARGUMENTS if name.isdigit() else name) in self.variables
 
     def _argument(self, number: str) -> VariableValue:
+        """Return a positional parameter such as `$1`. `$0` is not among the stored arguments, so it is unknown."""
         arguments = self.variables.get(ARGUMENTS, UNKNOWN_VALUE)
         return UNKNOWN_VALUE if arguments.items is None or number == "0" else arguments.item(int(number) - 1)
 
@@ -154,6 +157,7 @@ class Scope(msgspec.Struct):
         self.set_value(name, VariableValue(value, sure), sources)
 
     def set_value(self, name: str, value: VariableValue, sources: tuple[IndexRange, ...] = ()) -> None:
+        """Set a variable and its `sources`, the commands that printed it. Setting `IFS` ends default splitting."""
         self.variables[name] = value
         if sources or name in self.sources:
             self.sources[name] = sources

@@ -74,7 +74,8 @@ class ParseState(msgspec.Struct):
     active_scripts: list[tuple[str, ...]] = []  # see `follow_written_script`
 
     def mark_uncertain(self, reason: str) -> None:
-        self.uncertain[reason] = False
+        """Add a reason why the recorded commands may be incomplete or wrong, so that the guard asks the user."""
+        self.uncertain[reason] = False  # False: no limit has left commands unread
 
     def mark_partial(self, reason: str) -> None:
         """Report that a limit leaves commands unread."""
@@ -149,12 +150,17 @@ class Visitor:
         return command.stdin or self.scope.stdin
 
     def add_value_sources(self, sources: Iterable[IndexRange]) -> None:
+        """Note the commands whose output is in the words being expanded: `curl` for `$x` after `x=$(curl u)`."""
         for source in sources:
             if len(self.value_sources) < VALUE_SOURCES_MAX:
                 self.value_sources[source] = None
 
     def take_value_sources(self, before: dict[IndexRange, None]) -> tuple[IndexRange, ...]:
-        """Return the sources collected so far. Restore the collection `before` and add them to it."""
+        """End a nested collection, and return the ranges of the commands whose output its variables held.
+
+        The caller began it by saving `value_sources` as `before` and emptying it. This restores `before`, and adds the
+        new ranges to it.
+        """
         sources = self.value_sources
         self.value_sources = before
         self.add_value_sources(sources)
@@ -162,13 +168,14 @@ class Visitor:
 
     @contextmanager
     def collect_ambiguous(self) -> Iterator[dict[str, VariableValue]]:
-        """Collect the variables used in this block that may have another value."""
+        """Collect the variables used in this block that have several possible values, as after `D=a; x && D=b`."""
         before = self.ambiguous_variables
         self.ambiguous_variables = {}
         yield self.ambiguous_variables
         self.ambiguous_variables = before
 
     def visit_script(self) -> None:
+        """Parse this visitor's code and record its commands, even after a syntax error or at the work limit."""
         tree = parse_bash(self.code, self.state.parser_work)
         self.state.parser_work = tree.work
         if tree.work > PARSER_WORK_MAX:
@@ -189,6 +196,7 @@ class Visitor:
         return True
 
     def visit_statements(self, statements: Iterable[Statement]) -> None:
+        """Visit statements up to the work limit. After each, allow for assignments that its `&&` may have skipped."""
         # Set the enclosing list's changes aside: inside the group of `v=a && { b; $v; }`, `v` is certain.
         outer = self.conditional_changes
         self.conditional_changes = {}
@@ -228,10 +236,10 @@ class Visitor:
 
     @contextmanager
     def conditional_branch(self, *, whole: bool = False, runs: bool = False) -> Iterator[None]:
-        """Make variables uncertain that are set in this block, and keep their earlier values.
+        """Visit code that may be skipped or stop early: variables set in it become uncertain and keep earlier values.
 
-        With `whole`, the block runs to its end or not at all, so all values are known. With `runs`, it begins in any
-        case, so the earlier values are gone.
+        With `whole`, the code runs completely or not at all, so a variable has either its old or its new value. With
+        `runs`, the code always starts, so the earlier values are dropped.
         """
         before = dict(self.scope.variables)
         yield
@@ -261,7 +269,7 @@ class Visitor:
         traps = self.scope.traps
         if not traps:
             return
-        self.scope.traps = ()
+        self.scope.traps = ()  # so that a trap's own commands do not trigger it again
         for trap in traps:
             if at_exit or trap.runs_after_commands:
                 trap.run(self)

@@ -1,4 +1,8 @@
-"""Arrays and positional parameters: `"$@"`, `$*`, `"${a[@]}"`, `${a[0]}`, `${@:2}`."""
+"""Arrays and positional parameters: `"$@"`, `$*`, `"${a[@]}"`, `${a[0]}`, `${@:2}`.
+
+Nothing is run. An expansion clears `visitor.sure` if its text is only likely, and adds the value's sources (the
+commands that printed it) to the visitor. The `mark_*` functions protect characters from later splitting or expansion.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +92,7 @@ def _items(visitor: Visitor, match: re.Match[str]) -> tuple[VariableValue, ...] 
 
 
 def _slice_items(array: VariableValue, start: int, length: str | None) -> tuple[VariableValue, ...] | None:
+    """Return `length` items from `start` on. Return None (unknown) for `${@:0}`, which includes `$0`."""
     if start < 0:
         return None
     return array.items_from(start)[: int(length) if length else None]

@@ -1,4 +1,8 @@
-"""Assignments: `NAME=value`, and builtins such as `read` that set variables."""
+"""Assignments: `NAME=value`, and builtins such as `read` that set variables.
+
+Nothing is run: the handlers update the tracked variables in `visitor.scope`. A value is `sure` if it is certain rather
+than likely. Its sources are the commands whose output it contains, as ranges of `visitor.state.commands`.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ def assign(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, str]]:
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
         word = expand_unsplit(visitor, node.value)
-    other_texts = []
+    other_texts = []  # the results if the variables in the value still have earlier values
     if ambiguous:
         other_texts = [expand_unsplit(visitor, node.value).text for _ in each_alternative(visitor, ambiguous)]
     sources = visitor.take_value_sources(outer_sources) + substitutions_of([word])
@@ -159,7 +163,7 @@ def read(visitor: Visitor, command: CommandBuilder) -> None:
         return
     line, _, rest = stdin.text.partition("\n")
     plain_read = _PLAIN_READ.fullmatch(" ".join(word.text for word in command.words))
-    if "\\" in line or not all(word.sure for word in command.words) or _may_fail(command):
+    if "\\" in line or not all(word.sure for word in command.words) or _has_input_file(command):
         plain_read = None
     if plain_read and visitor.scope.splits:
         _assign_fields(visitor, plain_read[1].split() or ["REPLY"], line, command)
@@ -167,8 +171,8 @@ def read(visitor: Visitor, command: CommandBuilder) -> None:
         visitor.scope.stdin = Stdin(rest if plain_read else None, stdin.source, unknown=True)
 
 
-def _may_fail(command: CommandBuilder) -> bool:
-    """Whether the command also reads a file. If that is missing, the command does not run."""
+def _has_input_file(command: CommandBuilder) -> bool:
+    """Whether the command has a `< file` redirection. If the file is missing, it does not run and sets nothing."""
     return any(redirect.operator == "<" for redirect in command.redirects)
 
 
@@ -203,7 +207,7 @@ def assign_lines(visitor: Visitor, command: CommandBuilder) -> None:
     stdin = visitor.stdin_of(command)
     assign_operands(visitor, command, (stdin.source,) if stdin.source != EMPTY_RANGE else ())
     match = _PLAIN_MAPFILE.fullmatch(" ".join(word.text for word in command.words))
-    if not match or stdin.text is None or _may_fail(command):
+    if not match or stdin.text is None or _has_input_file(command):
         return
     name = match[1]
     lines = stdin.text.split("\n")

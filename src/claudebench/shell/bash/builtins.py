@@ -62,7 +62,10 @@ def _export(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def declare(visitor: Visitor, command: CommandBuilder) -> None:
-    """Handle `command export NAME=value`, which is parsed as an ordinary command."""
+    """Handle `command export NAME=value`, which is parsed as an ordinary command.
+
+    Its options are not evaluated for attributes such as read-only, so the variables stay uncertain from then on.
+    """
     for word in command.words[1:]:
         match = _ASSIGNED.fullmatch(word.text)
         if match:

@@ -1,4 +1,8 @@
-"""Simple commands: collect their parts, record them, and follow the programs that they run."""
+"""Simple commands: collect their parts, record them, and follow the programs that they run.
+
+Nothing is run. To follow a command is to record it and the commands that it would start, such as `rm x` in `sudo rm x`.
+An uncertain line may run more than was recorded, so the guard asks the user about it.
+"""
 
 from __future__ import annotations
 
@@ -178,7 +182,10 @@ def _follow_written_program(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _add_written_input(visitor: Visitor, command: CommandBuilder) -> None:
-    """Record the statements in a file as the input of a database client: `psql -f a.sql`."""
+    """Record the statements in a file as the input of a database client: `psql -f a.sql`.
+
+    Only a file that the line wrote is known. The client is assumed to be the command that was recorded last.
+    """
     # A file name may end a longer argument, as in `sqlite3 db ".read a.sql"`.
     names = [*(word.text.rpartition(" ")[2] for word in command.words[1:]), (command.stdin or Stdin()).file]
     texts = [text for name in names if name for text in texts_of(visitor.state.files, name)]

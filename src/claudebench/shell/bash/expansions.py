@@ -1,4 +1,8 @@
-"""Expansions: `$name`, `${...}`, `$((...))`, `$(...)` and `<(...)`."""
+"""Expansions: `$name`, `${...}`, `$((...))`, `$(...)` and `<(...)`.
+
+Nothing is run. Text that is known only at run time becomes `UNKNOWN` or `UNKNOWN_NONEMPTY`, and `visitor.sure` is
+cleared if a result is only likely. The `mark_*` functions protect characters from later splitting or expansion.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +72,10 @@ def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
 
 
 def _expand_prefixed(visitor: Visitor, node: ParameterExpansion) -> str:
-    """Expand a length, an element or an indirection. Flags of zsh only reorder, split or join the likely value."""
+    """Expand a length `${#a}`, an element `${a[i]}`, an indirection `${!a}`, or a form with zsh flags.
+
+    The flags only reorder, split or join a value, so the plain value is returned as the likely result.
+    """
     operand = _expand_operand(visitor, node)
     visitor.sure = False
     if node.prefix in ("#", "+"):
@@ -91,7 +98,10 @@ def _expand_operand(visitor: Visitor, node: ParameterExpansion) -> str:
 
 
 def expand_twice(visitor: Visitor, parts: list[WordPart]) -> str:
-    """Expand a text in which single quotes do not keep bash from running a substitution, such as arithmetic."""
+    """Expand text that bash evaluates a second time, such as arithmetic or a subscript.
+
+    There, even a quoted `'$(rm x)'` runs. So a substitution that remains in the result makes the line uncertain.
+    """
     text = visitor.expand_parts(parts)
     if has_substitution(text):
         visitor.state.mark_uncertain("an expansion contains a quoted substitution")
@@ -129,7 +139,10 @@ def strip_pattern(value: str, operator: str, pattern: str) -> str:
 
 
 def _strip_home_path(value: str, operator: str, text: str, *, starred: bool) -> str:
-    """Strip a pattern from a path below `~`, whose own path is unknown."""
+    """Evaluate `${name%pattern}` or a variant for a path below `~`, or return `UNKNOWN` if the home's path matters.
+
+    `text` is the pattern without its `*`, and `starred` is whether it had one.
+    """
     if not starred:
         is_known = operator[0] == "%" and (value[1:].endswith(text) or text == "/")  # `~` does not end with a slash
         return value.removesuffix(text) if is_known else UNKNOWN

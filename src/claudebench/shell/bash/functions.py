@@ -70,6 +70,10 @@ def visit_uncalled_functions(state: ParseState) -> None:
 
 
 def _visit_body(visitor: Visitor, function: FunctionDefinition, arguments: Arguments) -> None:
+    """Record a function's commands, keeping the call on the stacks that detect recursion.
+
+    The variables that it sets become uncertain, because it may return early.
+    """
     visitor.state.visited_functions.add(id(function))
     visitor.state.active_calls.append((id(function), arguments))
     visitor.state.call_stack.append(function.name)

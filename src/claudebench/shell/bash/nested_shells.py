@@ -1,4 +1,8 @@
-"""Text that a shell runs: `bash -c`, `eval`, `trap`, `source`, a pipe into `sh`."""
+"""Text that a shell runs: `bash -c`, `eval`, `trap`, `source`, a pipe into `sh`.
+
+Nothing is run. To visit or follow code is to record the commands that it would run. An uncertain line may run more than
+was recorded, so the guard asks the user about it. Unchecked code causes only a warning, except in strict mode.
+"""
 
 from __future__ import annotations
 
@@ -118,6 +122,7 @@ def _has_harmless_values(visitor: Visitor, command: CommandBuilder) -> bool:
 
 
 def _is_read_only(command: ShellCommand) -> bool:
+    """Whether a command is a read-only program with known redirection targets. `$_` stands for unknown text."""
     targets = "".join(redirect.target for redirect in command.redirects)
     return command.program in _READ_ONLY_PROGRAMS and not has_unknown(targets) and "$_" not in targets
 
@@ -145,7 +150,7 @@ def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments:
     """Set `$0` to the first argument, and `$1` onwards to the others."""
     sources = substitutions_of(arguments)
     values = word_values(arguments)
-    if command.open_ended:
+    if command.open_ended:  # `xargs` appends unknown arguments
         values += (UNKNOWN_VALUE,)
     if values:
         scope.set_value("0", values[0], sources)

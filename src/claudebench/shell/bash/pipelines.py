@@ -74,6 +74,7 @@ def visit_pipeline(visitor: Visitor, node: ShellPipeline) -> None:
 
 
 def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:
+    """Visit `command &` or `coproc command` in a subshell. A coprocess reads input that the line does not show."""
     with visitor.subshell():
         visitor.scope.background = True
         if node.is_coprocess:
@@ -84,7 +85,8 @@ def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:
 def visit_redirected(visitor: Visitor, node: RedirectedStatement) -> None:
     """Visit a statement such as `{ a; b; } > file`. Its redirections are recorded as a command without words."""
     first = len(visitor.state.commands)
-    command = CommandBuilder(wrappers=(*visitor.outer.wrappers, "{"))  # unlike `> file` alone, this fills the file
+    # "{" distinguishes this from a bare `> file`, which empties the file.
+    command = CommandBuilder(wrappers=(*visitor.outer.wrappers, "{"))
     with visitor.collect_ambiguous() as ambiguous:
         for redirect in node.redirections:
             add_redirect(visitor, redirect, command)

@@ -49,6 +49,7 @@ def visit_group(visitor: Visitor, node: StatementGroup) -> None:
 
 
 def _visit_branch(visitor: Visitor, statements: Sequence[Statement]) -> None:
+    """Visit statements that may not run, so that the variables that they set become uncertain."""
     with visitor.conditional_branch():
         visitor.visit_statements(statements)
 
@@ -139,7 +140,11 @@ def visit_loop(visitor: Visitor, node: WhileLoop) -> None:
 
 
 def _runs_what_it_writes(visitor: Visitor, node: WhileLoop, files: set[str]) -> bool:
-    """Whether a loop wrote a file that an earlier line of it may run in the next iteration."""
+    """Whether a loop wrote a file that an earlier line of it may run in the next iteration.
+
+    `files` are the names written before this iteration. A new name that occurs twice in the loop is taken as such a
+    file.
+    """
     new = visitor.state.files.keys() - files
     return bool(new) and any(node.source.count(name) > 1 for name in new)
 

@@ -31,7 +31,11 @@ def known_output(commands: Sequence[ShellCommand]) -> str | None:
 
 
 def piped_input(commands: Sequence[ShellCommand], source: IndexRange) -> Stdin:
-    """Return what the next command of a pipeline reads."""
+    """Return what the next command of a pipeline reads.
+
+    `commands` are the previous stage's commands, and `source` is the range of all earlier stages. The text is known
+    only if that stage is a single command such as `echo`.
+    """
     if len(commands) != 1 or commands[0].program not in _PRINTS_TEXT:
         return Stdin(None, source, unknown=True)
     text = printed_text(commands[0])

@@ -87,7 +87,10 @@ def _package_scripts(text: str, words: Sequence[str]) -> Iterator[str]:
 
 
 def _recipes(text: str, targets: Sequence[str], settings: dict[str, str]) -> Iterator[str]:
-    """Yield the lines that make runs for these targets, or for the first one. An unknown target may be any."""
+    """Yield the lines that make runs for these targets, by default the first one, and the file's `$(shell ...)` code.
+
+    If a target is not in the file, all recipes are yielded. `settings` are the command line's `NAME=value` arguments.
+    """
     rules, variables = _read_makefile(text, settings)
     waiting = list(targets) or [name for name in rules if not name.startswith(".")][:1]
     if not rules.keys() >= set(waiting):

@@ -26,24 +26,24 @@ class Trap:
         )
         self._code = code
         self._command = command
-        self._judged: list[dict[str, VariableValue]] = []
+        self._visited_values: list[dict[str, VariableValue]] = []
 
     def run(self, visitor: Visitor) -> None:
         """Visit the code, unless it was visited with the same values."""
         variables = visitor.scope.variables
-        values = {name: variables[name] for name in self._names(visitor) & variables.keys()}
-        if values in self._judged:
+        values = {name: variables[name] for name in self._possible_variable_names(visitor) & variables.keys()}
+        if values in self._visited_values:
             return
-        if len(self._judged) >= TRAP_RUNS_MAX:
+        if len(self._visited_values) >= TRAP_RUNS_MAX:
             visitor.state.mark_uncertain("a trap runs with too many different values")
             return
         if self.runs_after_commands and "trap" in self._code:
             visitor.state.mark_uncertain("a trap that runs after commands changes a trap")
-        self._judged.append(values)
+        self._visited_values.append(values)
         visit_nested_script(visitor, self._code, self._command, same_shell=True)
 
-    def _names(self, visitor: Visitor) -> set[str]:
-        """Return the words in the code and in the functions that it calls."""
+    def _possible_variable_names(self, visitor: Visitor) -> set[str]:
+        """Return the names of the variables that the trap may read: `@`, and all words in its code and functions."""
         functions = visitor.state.functions
         names = {"@"}
         texts = [self._code]

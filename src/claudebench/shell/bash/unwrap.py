@@ -1,4 +1,8 @@
-"""Removes a wrapper and its options from a command, and follows the command inside."""
+"""Removes a wrapper and its options from a command, and follows the command inside.
+
+A wrapper is a program that runs another, such as `sudo` or `docker exec`. Nothing is run here: to follow a command is
+to record it, and the commands that it would start, for the guard's rules.
+"""
 
 from __future__ import annotations
 
@@ -68,6 +72,7 @@ def _follow_package_program(
 
 
 def follow_wrapper(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow the command inside a wrapper whose argument syntax is listed in `WRAPPERS`."""
     _unwrap(visitor, command, command.words, WRAPPERS[command.name])
 
 
@@ -101,7 +106,11 @@ def _follow_command_lines(visitor: Visitor, command: CommandBuilder, rest: Seque
 
 
 def _follow_joined(visitor: Visitor, command: CommandBuilder, rest: Sequence[ExpandedWord], index: int) -> None:
-    """Follow operands that are joined into shell code. After an unknown host, any of them may be its start."""
+    """Follow the operands `rest`, which a wrapper such as `ssh` or `watch` joins into shell code.
+
+    `index` is the position of the wrapper's first operand. For `ssh`, an unknown word there may hold options rather
+    than the host, so each later operand is tried as the start of the code.
+    """
     if command.name == "adb":
         # Unknown text is accepted: it runs on a device, and is usually a process id from another `adb shell`.
         text = " ".join(word.text for word in rest)
@@ -213,7 +222,7 @@ def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Seq
     if len(command.wrappers) >= WRAPPERS_MAX:
         visitor.state.mark_partial("it is nested too deeply or runs too many commands")
         return
-    span = (command.words[0].start, words[0].start)
+    span = (command.words[0].start, words[0].start)  # the wrapper's text, which a rewrite can remove
     is_in_line = not visitor.nested and min(span) >= 0
     inner = replace(
         command,
@@ -230,7 +239,10 @@ def follow_wrapped_command(visitor: Visitor, command: CommandBuilder, words: Seq
 
 
 def _environment(command: CommandBuilder, name: str, wrapped_word_count: int) -> tuple[tuple[str, str], ...] | None:
-    """Return the variables set so far, or None if the command does not inherit them."""
+    """Return the `NAME=value` pairs that the wrapper `name` passes to its inner command.
+
+    None means that the environment is not inherited, as with `sudo` or `env -i`.
+    """
     options = [word.text for word in command.words[1 : len(command.words) - wrapped_word_count]]
     if command.environment is None or name not in INHERITING_WRAPPERS:
         return None
@@ -253,7 +265,7 @@ def _move_assignments(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def first_operand(visitor: Visitor, command: CommandBuilder) -> int:
-    """Return the index of the first operand."""
+    """Return the index of a wrapper's first operand. Options known only at run time make the line uncertain."""
     return _parse_options(visitor, command.words, WRAPPERS[command.name])[0]
 
 

@@ -36,7 +36,7 @@ def expand_word(visitor: Visitor, word: ShellWord) -> list[ExpandedWord]:
         if listed is not None:
             return [ExpandedWord(item.text, word.start, item.sure) for item in listed]
     first = len(visitor.state.commands)
-    raw, sure = _resolve(visitor, word)
+    raw, sure = _expand_with_certainty(visitor, word)
     substitutions = visitor.state.commands_since(first)
     texts = expand_braces(raw) if 0 < raw.count("{") <= BRACES_MAX else [raw]
     if len(texts) > WORDS_MAX or raw.count("{") > BRACES_MAX:
@@ -86,12 +86,12 @@ def _first_brace_group(raw: str) -> tuple[int, int, list[str]] | None:
 def expand_unsplit(visitor: Visitor, word: ShellWord) -> ExpandedWord:
     """Expand a word that is neither split nor brace-expanded, such as the value of an assignment or a heredoc."""
     first = len(visitor.state.commands)
-    raw, sure = _resolve(visitor, word)
+    raw, sure = _expand_with_certainty(visitor, word)
     substitutions = visitor.state.commands_since(first)
     return ExpandedWord(remove_marks(raw), word.start, sure and not has_unknown(raw), substitutions)
 
 
-def _resolve(visitor: Visitor, word: ShellWord) -> tuple[str, bool]:
+def _expand_with_certainty(visitor: Visitor, word: ShellWord) -> tuple[str, bool]:
     """Return the expanded word, with quoted special characters marked, and whether its value is certain."""
     before = visitor.sure
     visitor.sure = True

@@ -35,6 +35,7 @@ def _verbs(*lines: str) -> frozenset[str]:
 
 
 def _for_each(names: str, spec: Wrapper) -> dict[str, Wrapper]:
+    """Map each of the comma-separated program names to the same argument syntax."""
     return dict.fromkeys(names.split(", "), spec)
 
 

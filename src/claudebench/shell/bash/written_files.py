@@ -129,7 +129,7 @@ def is_program(files: dict[str, WrittenFile], name: str) -> bool:
 def originals_of(files: dict[str, WrittenFile], path: str) -> Iterator[str]:
     """Yield the programs that a program is a copy of, or a link to."""
     if any(path in file.originals for file in files.values()):
-        return  # it is such a program itself; as a glob, it could match its own copy again
+        return  # the path is itself an original; as a glob, it could match its own copy endlessly
     for file in _matching(files, path):
         for original in file.originals:
             is_directory = original[-1:] == "/"
@@ -159,6 +159,7 @@ def tee(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def write_with_dd(visitor: Visitor, command: CommandBuilder) -> None:
+    """Record the standard input of `dd` as the content of its `of=` file."""
     for word in command.words:
         if word.text.startswith("of="):
             write_file(visitor.state, word.text[3:], visitor.stdin_of(command).likely_text)

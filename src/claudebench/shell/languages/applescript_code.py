@@ -71,7 +71,11 @@ def read_applescript(effects: SideEffects, code: str, nested: int = 0) -> None:
 
 
 def _evaluate(code: str, index: int, values: dict[str, str]) -> str:
-    """Return the text of an expression, with a variable of the shell for each unknown part."""
+    """Evaluate the string concatenation at `index`, such as `"rm " & quoted form of p`, as shell code.
+
+    `values` holds the variables assigned so far. An unknown part becomes `$_`, which the shell parser treats as
+    unknown.
+    """
     parts: list[str] = []
     while len(parts) < _TERMS_MAX:
         term = _TERM.match(code, index)

@@ -2,6 +2,9 @@
 
 A variable stands for every value that the code assigns to it. Code that contains a dangerous name and cannot be
 analysed makes the result uncertain.
+
+Nothing is run: `effects` records equivalent shell commands for the guard's rules. A `TextValue` is None if it is
+entirely unknown, and has the character `UNKNOWN` for each unknown part.
 """
 
 from __future__ import annotations
@@ -63,7 +66,10 @@ _INDIRECT_HINTS = (  # each match of `_INDIRECT` contains one of these, and they
 _PUNCTUATION = re.compile(r"[^\w\s'\"]")
 _KNOWN_MODULES = frozenset({"os", "subprocess", "shutil", "pty", "builtins", "posix", "asyncio", "pathlib", "io"})
 _KNOWN_VALUES = {"sys.executable": "python3"}
-_MARKS = {UNKNOWN: "\ua640\ua640", UNKNOWN_NONEMPTY: "\ua642\ua642"}  # letters, so that the code still parses
+_UNKNOWN_AS_LETTERS = {
+    UNKNOWN: "\ua640\ua640",
+    UNKNOWN_NONEMPTY: "\ua642\ua642",
+}  # letters, so that the code still parses
 
 _RUN_SHELL = frozenset({
     "os.system", "os.popen", "posix.system", "subprocess.getoutput", "subprocess.getstatusoutput",
@@ -120,7 +126,7 @@ def read_python(effects: SideEffects, code: str, depth: int = 0) -> None:
     """Record the side effects of Python code. `depth` counts the `exec` and `eval` calls around it."""
     if not _SUSPICIOUS.search(code) and not _is_indirect(code):
         return
-    for char, mark in _MARKS.items():
+    for char, mark in _UNKNOWN_AS_LETTERS.items():
         code = code.replace(char, mark)
     try:
         if depth > 1 or _is_too_long(code):
@@ -142,6 +148,7 @@ def _is_indirect(code: str) -> bool:
 
 
 def _is_too_long(code: str) -> bool:
+    """Whether code would parse too slowly, judged by its length, braces (f-string fields) and punctuation."""
     long = len(code) > CODE_BYTES_MAX or code.count("{") > CODE_BRACES_MAX
     return long or len(_PUNCTUATION.findall(code)) > CODE_MARKS_MAX
 
@@ -153,12 +160,16 @@ class _PythonReader:
         self.effects = effects
         self.depth = depth
         self.steps = 0
-        self.names: dict[str, str] = {}  # imported name -> dotted name
+        self.imports: dict[str, str] = {}  # imported name -> dotted name
         self.star_imports: list[str] = []
-        self.values: dict[str, list[ast.expr | None]] = {}
-        self.bound: set[int] = set()  # ids of parameters whose values are known
+        self.assigned: dict[str, list[ast.expr | None]] = {}  # variable -> all its values; None is unknown
+        self.bound_parameters: set[int] = set()  # ids of parameters whose values are known
 
     def read(self, tree: ast.Module) -> None:
+        """Record the side effects of all calls in source order, ignoring control flow. Each `os.chdir` comes first.
+
+        A dangerous function that is named but not called, as in `f = os.system`, makes the result uncertain.
+        """
         nodes: list[ast.AST] = []
         for node in ast.walk(tree):
             nodes.append(node)
@@ -170,18 +181,19 @@ class _PythonReader:
         self._bind_all(nodes, calls, called)
         for call in calls:
             if self.name(call.func) == "os.chdir":
-                self.effects.command(["cd", *self._texts(call.args[:1])])
+                self.effects.command(["cd", *self._single_texts(call.args[:1])])
         if sum(1 for call in calls if self.name(call.func) in _DANGEROUS) > CODE_CALLS_MAX:
             self.effects.mark_uncertain("is too long to analyse")
             return
         for call in sorted(calls, key=lambda call: (call.lineno, call.col_offset)):
-            self._call(call)
+            self._record_call(call)
         for node in nodes:
             if isinstance(node, _NAMES) and id(node) not in called and self.name(node) in _DANGEROUS:
                 self.effects.mark_uncertain("gives a dangerous function another name")
 
     def _bind_all(self, nodes: Sequence[ast.AST], calls: Sequence[ast.Call], called: set[int]) -> None:
         """Collect the possible values of all names. `called` has the ids of the nodes that are called."""
+        # All of a function's arguments are only known if it is defined once, and is never passed as a value.
         passed = {node.id for node in nodes if isinstance(node, ast.Name) and id(node) not in called}
         functions = [node for node in nodes if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
         definitions = Counter(function.name for function in functions)
@@ -208,15 +220,15 @@ class _PythonReader:
             if function.args.vararg:
                 self._assign(ast.Name(function.args.vararg.arg), ast.Tuple(call.args[len(parameters) :]))
         if function_calls:
-            self.bound.update(map(id, [*parameters, function.args.vararg]))
+            self.bound_parameters.update(map(id, [*parameters, function.args.vararg]))
 
     def _bind(self, node: ast.AST) -> None:
         """Record the imports or variable values that one node introduces. None stands for an unknown value."""
         if isinstance(node, ast.Import):
-            self.names.update({alias.asname: alias.name for alias in node.names if alias.asname})
+            self.imports.update({alias.asname: alias.name for alias in node.names if alias.asname})
         elif isinstance(node, ast.ImportFrom):
             self.star_imports += [node.module or "" for alias in node.names if alias.name == "*"]
-            self.names.update({alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names})
+            self.imports.update({alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names})
         elif isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
             targets = node.targets if isinstance(node, ast.Assign) else [node.target]
             for name in targets:
@@ -227,15 +239,16 @@ class _PythonReader:
                 items = [ast.Constant(1)]  # any number
             for value in items:
                 self._assign(node.target, value)
-        elif isinstance(node, ast.arg) and id(node) not in self.bound:
-            self.values.setdefault(node.arg, []).append(None)
+        elif isinstance(node, ast.arg) and id(node) not in self.bound_parameters:
+            self.assigned.setdefault(node.arg, []).append(None)
         elif isinstance(node, ast.AugAssign | ast.withitem):
             target = node.target if isinstance(node, ast.AugAssign) else node.optional_vars
             self._assign(target, None)
 
     def _assign(self, target: ast.expr | None, value: ast.expr | None) -> None:
+        """Add a possible value to a variable. Unpacking gives unknown values, unless from a literal of equal length."""
         if isinstance(target, ast.Name):
-            self.values.setdefault(target.id, []).append(value)
+            self.assigned.setdefault(target.id, []).append(value)
         elif isinstance(target, ast.Tuple | ast.List):
             values: Sequence[ast.expr | None] = [None] * len(target.elts)
             if isinstance(value, ast.Tuple | ast.List) and len(value.elts) == len(target.elts):
@@ -248,8 +261,8 @@ class _PythonReader:
         if depth > CODE_DEPTH_MAX:
             return ""
         if isinstance(node, ast.Name):
-            if node.id in self.names:
-                return self.names[node.id]
+            if node.id in self.imports:
+                return self.imports[node.id]
             starred = [f"{module}.{node.id}" for module in self.star_imports]
             return next((name for name in starred if name in _DANGEROUS or name in _FILE_FUNCTIONS), node.id)
         if isinstance(node, ast.Attribute):
@@ -283,7 +296,7 @@ class _PythonReader:
         if isinstance(node, ast.Constant):
             return [_constant(node.value)]
         if isinstance(node, ast.Name):
-            values = self.values.get(node.id, [None])
+            values = self.assigned.get(node.id, [None])
             return _limited([text for value in _limited(values) for text in self.texts(value, depth + 1)])
         if isinstance(node, ast.List | ast.Tuple | ast.Set):
             return _limited([text for item in _limited(node.elts) for text in self.texts(item, depth + 1)])
@@ -291,7 +304,7 @@ class _PythonReader:
             parts = [part.value if isinstance(part, ast.FormattedValue) else part for part in node.values]
             return [_join(texts) for texts in self._combinations(parts, depth)]
         if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Add | ast.Div):
-            join = _join if isinstance(node.op, ast.Add) else _path
+            join = _join if isinstance(node.op, ast.Add) else _join_path
             return [join(texts) for texts in self._combinations([node.left, node.right], depth)]
         if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.USub):
             return [text and f"-{text}" for text in self.texts(node.operand, depth + 1)]
@@ -303,7 +316,7 @@ class _PythonReader:
         return [HOME if home else _KNOWN_VALUES.get(self.name(node))]
 
     def _combinations(self, parts: Sequence[ast.expr], depth: int) -> list[Sequence[TextValue]]:
-        """Return the values of several expressions together: of `f"{a}-{b}"` each pair."""
+        """Return each combination of the expressions' values. If there are too many, ambiguous parts become unknown."""
         texts = [self.texts(part, depth + 1) or [None] for part in parts]
         if prod(map(len, texts)) > CODE_VALUES_MAX:
             texts = [possible if len(possible) == 1 else [None] for possible in texts]
@@ -328,7 +341,7 @@ class _PythonReader:
         if name == "os.path.expanduser" and node.args:
             return [_expand_home(text) for text in self.texts(node.args[0], depth + 1)]
         if name in ("os.path.join", "Path", "pathlib.Path") and len(node.args) != 1:
-            return [_path([self._single_text(arg, depth) for arg in node.args] or ["."])]
+            return [_join_path([self._single_text(arg, depth) for arg in node.args] or ["."])]
         if (name in _PASS_THROUGH or name == "Path") and node.args:
             return self.texts(node.args[0], depth + 1)
         if isinstance(node.func, ast.Attribute) and node.func.attr in _PASS_THROUGH_METHODS:
@@ -336,16 +349,17 @@ class _PythonReader:
             return [_expand_home(text) for text in texts] if node.func.attr == "expanduser" else texts
         if isinstance(node.func, ast.Attribute) and node.func.attr in ("glob", "rglob", "joinpath"):
             return [
-                _path(
+                _join_path(
                     [self._single_text(node.func.value, depth), *(self._single_text(arg, depth) for arg in node.args)]
                 )
             ]
         return [None]
 
-    def _texts(self, nodes: Sequence[ast.expr]) -> list[TextValue]:
+    def _single_texts(self, nodes: Sequence[ast.expr]) -> list[TextValue]:
+        """Return one text for each expression, with None if it is unknown or has several possible values."""
         return [self._single_text(node, 0) for node in nodes]
 
-    def _call(self, call: ast.Call) -> None:
+    def _record_call(self, call: ast.Call) -> None:
         """Record the side effect of a call, if it is a known function."""
         name = self.name(call.func)
         if name in _RUN_SHELL:
@@ -363,7 +377,7 @@ class _PythonReader:
         elif _EXEC_FAMILY.fullmatch(name):
             self._exec(name, call)
         elif isinstance(call.func, ast.Attribute):
-            self._method(call, call.func)
+            self._record_method_call(call, call.func)
 
     def _report_each(self, nodes: Sequence[ast.expr], report: Callable[[TextValue], None]) -> None:
         """Call `report` with each possible value of the first node, or with None if there is no node."""
@@ -378,10 +392,10 @@ class _PythonReader:
         if function.operand_count == 1:
             self._report_each(arguments[:1], lambda text: self.effects.change(*words, text, strict=strict))
         elif words == ("kill",):
-            process_id, signal = [*self._texts(arguments), None, None][:2]
+            process_id, signal = [*self._single_texts(arguments), None, None][:2]
             self.effects.change("kill", f"-{signal or 'TERM'}", process_id, strict=False)
         else:
-            self.effects.change(*words, *self._texts(arguments[: function.operand_count]), strict=strict)
+            self.effects.change(*words, *self._single_texts(arguments[: function.operand_count]), strict=strict)
 
     def _open(self, path: Sequence[ast.expr], call: ast.Call, mode: Sequence[ast.expr]) -> None:
         """Record a write if the mode of an `open` call is unknown or allows writing."""
@@ -392,10 +406,10 @@ class _PythonReader:
     def _extract(self, call: ast.Call, directory: Sequence[ast.expr]) -> None:
         """Record an archive's extraction as `tar -x`."""
         named = [keyword.value for keyword in call.keywords if keyword.arg in ("path", "extract_dir")]
-        for path in self._texts([*directory, *named]):
+        for path in self._single_texts([*directory, *named]):
             self.effects.command(["tar", "-x", "-C", path])
 
-    def _method(self, call: ast.Call, function: ast.Attribute) -> None:
+    def _record_method_call(self, call: ast.Call, function: ast.Attribute) -> None:
         """Record the side effect of a method such as `unlink`, which is recognised by its name alone."""
         if function.attr in _DELETE_METHODS:
             words = _DELETE_METHODS[function.attr]
@@ -432,6 +446,7 @@ class _PythonReader:
         return None
 
     def _run_program(self, call: ast.Call) -> None:
+        """Record a call such as `subprocess.run` once for each possible value of its command argument."""
         options = {keyword.arg: keyword.value for keyword in call.keywords}
         for value in self._possible_values(call.args[0] if call.args else options.get("args")):
             self._run_words(list(self._words(value)), options)
@@ -441,7 +456,7 @@ class _PythonReader:
         self.steps += 1
         if not isinstance(node, ast.Name) or depth > CODE_DEPTH_MAX or self.steps > CODE_STEPS_MAX:
             return [None if isinstance(node, ast.Name) else node]
-        values = _limited(self.values.get(node.id, [None]))
+        values = _limited(self.assigned.get(node.id, [None]))
         return _limited([possible for value in values for possible in self._possible_values(value, depth + 1)])
 
     def _run_words(self, words: list[TextValue], options: Mapping[str | None, ast.expr]) -> None:
@@ -459,6 +474,7 @@ class _PythonReader:
         scope.directory = before
 
     def _stdin(self, options: Mapping[str | None, ast.expr]) -> Stdin | None:
+        """Return the input that a `subprocess` call's `input=` or `stdin=` gives the program, or None without them."""
         if "input" in options:
             text = self._single_text(options["input"], 0)
             return Stdin(text, unknown=text is None)
@@ -466,8 +482,8 @@ class _PythonReader:
 
     def _words(self, node: ast.expr | None) -> Iterator[TextValue]:
         """Yield the words of a command that is given as a list, a sum of lists or a split string."""
-        if isinstance(node, ast.Name) and len(self.values.get(node.id, [])) == 1:
-            node = self.values[node.id][0]
+        if isinstance(node, ast.Name) and len(self.assigned.get(node.id, [])) == 1:
+            node = self.assigned[node.id][0]
         if (arguments := self._script_arguments(node)) is not None:
             yield from arguments
         elif isinstance(node, ast.List | ast.Tuple):
@@ -496,9 +512,11 @@ class _PythonReader:
         """Record the program that `os.exec*`, `os.spawn*` or a similar function starts."""
         args = call.args[1:] if ".spawn" in name else call.args  # `os.spawn*` takes a mode first
         if name == "asyncio.create_subprocess_exec":
-            self.effects.command(self._texts(args))
+            self.effects.command(self._single_texts(args))
         elif re.search(r"(exec|spawn)l", name):
-            self.effects.command([*self._texts(args[:1]), *self._texts(args[2:])])
+            self.effects.command(
+                [*self._single_texts(args[:1]), *self._single_texts(args[2:])]
+            )  # `args[1]` is only `argv[0]`
         else:
             words = list(self._words(args[1])) if len(args) > 1 else []
             program = self._single_text(args[0], 0) if args else None
@@ -506,7 +524,7 @@ class _PythonReader:
 
 
 def _limited(values: Sequence[Value]) -> list[Value | None]:
-    """Return the first values, and None for all others together."""
+    """Return at most `CODE_VALUES_MAX` values, followed by None (unknown) if any were dropped."""
     if len(values) > CODE_VALUES_MAX:
         return [*values[:CODE_VALUES_MAX], None]
     return [*values]
@@ -515,27 +533,31 @@ def _limited(values: Sequence[Value]) -> list[Value | None]:
 def _constant(value: object) -> TextValue:
     """Return a constant as text, restoring the placeholders for unknown text that `read_python` replaced."""
     text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
-    for char, mark in _MARKS.items():
+    for char, mark in _UNKNOWN_AS_LETTERS.items():
         text = text.replace(mark, char)
     return text
 
 
 def _expand_home(text: TextValue) -> TextValue:
+    """Replace a leading `~` by the marker for the home directory. In Python, a plain `~` is a file name."""
     return HOME + text[1:] if text and text.startswith("~") else text
 
 
 def _join(parts: Sequence[TextValue]) -> TextValue:
+    """Concatenate texts. Return None if the result has no known text."""
     text = "".join(UNKNOWN if part is None else part for part in parts)
     return text if text.strip(UNKNOWN) else None
 
 
-def _path(parts: Sequence[TextValue]) -> TextValue:
+def _join_path(parts: Sequence[TextValue]) -> TextValue:
+    """Join path components. Return None if the first is unknown, because the path could then be anywhere."""
     if parts[0] is None:
         return None
     return posixpath.join(*(UNKNOWN if part is None else part for part in parts))
 
 
 def _split(text: TextValue) -> list[TextValue]:
+    """Split a command line into words. Unknown or invalid text gives one unknown word."""
     try:
         return [None] if text is None else [*shlex.split(text)]
     except ValueError:

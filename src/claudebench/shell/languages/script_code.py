@@ -144,7 +144,10 @@ def read_script(effects: SideEffects, code: str, language: str) -> None:
 
 
 def _is_called(code: str, match: re.Match[str], language: str) -> bool:
-    """Whether a name is followed like a call, and is not a key, part of a pattern or a plain word."""
+    """Whether a name is followed like a call, and is not a key, part of a pattern or a plain word.
+
+    A quoted name or a symbol counts where it can start a shell: `cp["exec"]`, PHP's `"system"`, Ruby's `:system`.
+    """
     before = code[match.start() - 1 : match.start()]
     after = code[match.end() : match.end() + _LOOKAHEAD_MAX].lstrip()
     if before in ("'", '"') and after.startswith(before):
@@ -190,12 +193,14 @@ def _arguments(code: str, index: int, syntax: ScriptLanguage) -> tuple[list[Text
 
 
 def _skip_close(code: str, index: int) -> int:
+    """Return the index after any blanks and closing brackets."""
     while index < len(code) and code[index] in " \t)]}":
         index += 1
     return index
 
 
 def _decode_literal(literal: str, syntax: ScriptLanguage) -> TextValue:
+    """Return a quoted string's value, with `UNKNOWN` for interpolated variables, or None if nothing else remains."""
     quote = literal[0]
     text = literal[1:-1]
     if quote == "'":

@@ -33,7 +33,8 @@ _SENSITIVE_PLACE = re.compile(
     r"|\w*profile|\w*shrc|github)\b"
 )
 _LISTS_FILES = re.compile(r"(?i)glob|walk|(list|scan|iter|read|open)dir|\bDir\b")  # so it may overwrite all of them
-_FOLDER_IN_HOME = re.compile(r"(~|/(home|Users)/[^/]+)(/(?!Library)\w[^/]*)+/?")  # the rules know if it is the project
+# Rules decide whether it is the project.
+_FOLDER_IN_HOME = re.compile(r"(~|/(home|Users)/[^/]+)(/(?!Library)\w[^/]*)+/?")
 
 
 class SideEffects:
@@ -52,6 +53,7 @@ class SideEffects:
         return bool(self.code) and not any(map(_SENSITIVE_PLACE.search, (self.code, f"'{directory}", *words)))
 
     def mark_uncertain(self, reason: str) -> None:
+        """Report that the code's effects are unclear. `reason` continues a sentence such as `perl code ...`."""
         self.visitor.state.mark_uncertain(f"{self.interpreter.name} code {reason}")
 
     def shell(self, code: TextValue) -> None:
@@ -71,7 +73,11 @@ class SideEffects:
         follow_wrapped_command(self.visitor, outer, [_word(word) for word in words], self.interpreter.name)
 
     def change(self, *words: TextValue, strict: bool = True) -> None:
-        """Record a call as the command with the same effect. With `strict`, unknown paths are uncertain."""
+        """Record a call as the command with the same effect. With `strict`, unknown paths are uncertain.
+
+        The exception is deleting a single file in code that names no sensitive place: it counts as a file in the
+        working directory.
+        """
         is_unknown = strict and any(word is None or word.startswith((UNKNOWN, UNKNOWN_NONEMPTY)) for word in words)
         if not is_unknown:
             self.command(words)
@@ -86,10 +92,11 @@ class SideEffects:
             if not self.stays_in_workspace():
                 self.mark_uncertain("deletes or writes a path that is known only at run time")
             elif _FOLDER_IN_HOME.fullmatch(self.visitor.scope.directory):
+                # After `cd ~/folder`, record a write there, so that rules can check whether it is outside the project.
                 self.command(("truncate" if _LISTS_FILES.search(self.code) else "touch", f"./{UNKNOWN_NONEMPTY}"))
             return
         command = CommandBuilder(
-            redirects=[Redirect(">", _literal(path))],
+            redirects=[Redirect(">", _to_shell_path(path))],
             stdin=Stdin(),
             wrappers=(*self.interpreter.wrappers, self.interpreter.name),
             wrapper_spans=self.interpreter.wrapper_spans,
@@ -99,10 +106,11 @@ class SideEffects:
 
 
 def _word(text: TextValue) -> ExpandedWord:
+    """Convert an argument from the code to a shell word. None becomes a placeholder for unknown text."""
     known = text is not None and not has_unknown(text)
-    return ExpandedWord(UNKNOWN if text is None else _literal(text), sure=known)
+    return ExpandedWord(UNKNOWN if text is None else _to_shell_path(text), sure=known)
 
 
-def _literal(path: str) -> str:
+def _to_shell_path(path: str) -> str:
     """Convert a path to shell notation: a literal `~` becomes `./~`, and the `HOME` marker becomes `~`."""
     return f"./{path}" if path.startswith("~") else path.replace(HOME, "~")

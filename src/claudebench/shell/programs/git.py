@@ -80,12 +80,17 @@ def _directory(visitor: Visitor, command: CommandBuilder, options: Sequence[str]
 
 
 def _work_tree_variable(visitor: Visitor, command: CommandBuilder) -> str:
+    """Return the `GIT_WORK_TREE` that the line sets for this command or exported earlier, or "".
+
+    `command.environment` is None if a wrapper such as `sudo` drops the exported variables.
+    """
     assigned = dict([*(command.environment or ()), *command.assignments])
     exported = _WORK_TREE in visitor.scope.exported and command.environment is not None
     return assigned.get(_WORK_TREE) or (visitor.scope.value(_WORK_TREE).text if exported else "")
 
 
 def _subcommand_index(texts: Sequence[str]) -> int:
+    """Return the index of the first word after git's global options: 3 for `git -C web push`."""
     index = 1
     while index < len(texts) and texts[index].startswith("-"):
         index += 2 if texts[index] in _OPTIONS_WITH_VALUE else 1

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _MODULE_OPTION = re.compile(r"-\w*m")
 _VALUE_OPTION = re.compile(r"-[A-Za-ln-z]*[cWX]")
 _CLAUDEBENCH_PROGRAM = re.compile(r"(-\w*m|.*/)?claudebench([./](__main__|cli)[\w./]*|/)?", re.DOTALL)
-_NAMES_OTHER_PLACE = re.compile(r"[\"'](~|/)(?!tmp/)")
+_ABSOLUTE_PATH_LITERAL = re.compile(r"[\"'](~|/)(?!tmp/)")
 # `alarm 60; exec @ARGV`, which replaces `timeout` on macOS
 _RUNS_ARGUMENTS = re.compile(
     r"\s*(?:alarm[\s(]+(?:\d+|(shift)(?:\s*@ARGV)?)[\s)]*;)?\s*exec[\s(]+@ARGV[\s)]*(?:(?:or|\|\|)\s*(?:die|exit)\b[\w\s]*)?;?\s*"
@@ -153,6 +153,10 @@ def _is_generated(words: Sequence[ExpandedWord]) -> bool:
 
 
 def _analyse(effects: SideEffects, language: str, code: str) -> None:
+    """Record the code's side effects with the reader for its language.
+
+    Code in a language without a reader is reported as unchecked if it quotes a home or absolute path outside `/tmp`.
+    """
     effects.code = code
     if code and not code.strip(f"{UNKNOWN}{UNKNOWN_NONEMPTY} \n"):
         effects.mark_uncertain("is known only at run time")
@@ -161,7 +165,7 @@ def _analyse(effects: SideEffects, language: str, code: str) -> None:
     elif language == "awk":
         read_awk(effects, code)
     elif language == "other":
-        if _NAMES_OTHER_PLACE.search(code):
+        if _ABSOLUTE_PATH_LITERAL.search(code):
             effects.visitor.state.mark_unchecked(f"the code that {effects.interpreter.name} runs")
     else:
         read_script(effects, code, language)

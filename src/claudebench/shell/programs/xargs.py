@@ -50,7 +50,11 @@ def xargs(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def _reads_local_data(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedWord]) -> bool:
-    """Whether the items are names or ids of this machine, and the only unknown text. They are not taken for code."""
+    """Whether the unknown items can be assumed to be plain names or ids, without shell syntax.
+
+    That requires that they are not downloaded, that the line does not show their text, and that all other words are
+    certain, as in `ls | xargs -I{} sh -c 'wc {}'`.
+    """
     stdin = visitor.stdin_of(command)
     programs = {source.program for source in visitor.state.commands[slice(*stdin.source)]}
     return all(word.sure for word in words) and stdin.likely_text is None and programs.isdisjoint(_DOWNLOADERS)
@@ -71,6 +75,7 @@ def _input_items(options: Sequence[str], text: str | None, *, by_line: bool) -> 
 
 
 def _unquoted(item: str) -> str:
+    """Remove an item's quotes and backslash escapes, as `xargs` does."""
     return _QUOTED.sub(lambda match: match[0][1:] if match[0][0] == "\\" else match[0][1:-1], item)
 
 

@@ -60,7 +60,11 @@ def parse_bash(text: str, work: int = 0) -> BashTree:
 
 
 class _StatementParser(BashWordParser):
-    """A recursive parser for lists, pipelines, and simple and compound commands."""
+    """A recursive parser for lists, pipelines, and simple and compound commands.
+
+    A token is an operator or a reserved word, and "" for any other word. `_peek` also skips blanks. `fail` stores an
+    error without raising. `spend` counts work, and returns False at the end of the text or at the work limit.
+    """
 
     def _peek(self) -> str:
         """Skip blanks, line continuations and a comment. Return the operator or reserved word that follows, or ""."""
@@ -99,6 +103,7 @@ class _StatementParser(BashWordParser):
     # -- lists
 
     def read_statements(self, *ends: str) -> list[Statement]:
+        """Read statements up to one of the tokens `ends`, which is not consumed, or to the end of the text."""
         statements: list[Statement] = []
         while True:
             token = self._peek_after_newlines()
@@ -143,6 +148,7 @@ class _StatementParser(BashWordParser):
         return statement, token
 
     def _read_command(self, token: str) -> Statement:
+        """Read the simple or compound command that begins at `token`, with its redirections."""
         if token not in _OPENING:
             return self._read_simple_command()
         self.depth += 1
@@ -184,6 +190,7 @@ class _StatementParser(BashWordParser):
         return RedirectedStatement(declaration, command.redirections) if command.redirections else declaration
 
     def _read_assignment(self, name: re.Match[str]) -> ShellAssignment:
+        """Read `NAME=value` or `NAME=(a b)`. The groups of `name` are the variable and the operator."""
         self.index = name.end()
         assignment = ShellAssignment(name[1], name[2], self.read_word())
         if not assignment.value.parts and self.accept("("):
@@ -213,7 +220,7 @@ class _StatementParser(BashWordParser):
             target = self._require_word()
         redirections.append(ShellRedirection(match["descriptor"] or "", operator, target))
         if operator in ("<<", "<<-"):
-            self.heredocs.append(redirections[-1])
+            self.pending_heredocs.append(redirections[-1])
             if target.literal is None:
                 self.fail("the delimiter of a heredoc contains an expansion")
         return True
@@ -221,6 +228,7 @@ class _StatementParser(BashWordParser):
     # -- compound commands
 
     def _read_compound(self, token: str) -> Statement:
+        """Read the compound command that `token` opens, such as `if`, `{` or `((`."""
         if arithmetic := self.read_arithmetic():
             return arithmetic
         start = self.index
@@ -264,6 +272,7 @@ class _StatementParser(BashWordParser):
         return IfStatement(branches)
 
     def _read_for(self, start: int) -> Statement:
+        """Read a loop after its `for` or `select`, which is at `start`. `for ((...))` becomes a while loop."""
         self._peek()
         if arithmetic := self.read_arithmetic():
             statements = [arithmetic, *self._read_loop_body()]
@@ -281,6 +290,7 @@ class _StatementParser(BashWordParser):
         return ForLoop(name, words, statements, self.text[start : self.index])
 
     def _read_loop_body(self) -> list[Statement]:
+        """Read a `for` loop's `do ... done`, or the `{ ... }` that bash also accepts."""
         self._take(";")
         if self._peek_after_newlines() == "{" and self.accept("{"):
             return self._read_until("}")
@@ -321,6 +331,7 @@ class _StatementParser(BashWordParser):
         return ConditionalExpression(words)
 
     def _read_function(self, name: ShellWord) -> FunctionDefinition:
+        """Read a function definition after its name: an optional `()`, then the body."""
         self._peek()
         self.index += len(self._peek_text(_PARENTHESES))
         if self._peek_after_newlines() not in _OPENING or name.literal is None:

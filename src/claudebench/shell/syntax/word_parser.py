@@ -70,7 +70,11 @@ _NO_POSITION = -(2**30)  # makes positions negative in text that does not appear
 
 
 class BashWordParser(ABC):
-    """A parser for the words of bash. It raises no syntax error: it stores the first one and continues."""
+    """A parser for the words of bash. It raises no syntax error: it stores the first one and continues.
+
+    `index` is the position in `text`, and `offset` the position of `text` in the line. `spend` counts work, and returns
+    False at the end of the text or at the work limit.
+    """
 
     def __init__(self, text: str, work: int) -> None:
         self.text = text
@@ -79,7 +83,7 @@ class BashWordParser(ABC):
         self.error = ""
         self.work = work
         self.depth = 0
-        self.heredocs: list[ShellRedirection] = []  # whose bodies begin on the next line
+        self.pending_heredocs: list[ShellRedirection] = []  # whose bodies begin on the next line
         self._in_substitution = False
 
     @abstractmethod
@@ -116,15 +120,15 @@ class BashWordParser(ABC):
     @contextmanager
     def _reading(self, text: str, start: int, end: int) -> Iterator[None]:
         """Parse `text` within this block. It is the range from `start` to `end` after bash has removed escapes."""
-        outer = self.text, self.index, self.offset, self.heredocs, self._in_substitution
+        outer = self.text, self.index, self.offset, self.pending_heredocs, self._in_substitution
         self.offset += start if len(text) == end - start else _NO_POSITION
         self.text = text
         self.index = 0
-        self.heredocs = []
+        self.pending_heredocs = []
         self._in_substitution = False
         self.spend(len(text) // CHARS_PER_WORK)
         yield
-        self.text, self.index, self.offset, self.heredocs, self._in_substitution = outer
+        self.text, self.index, self.offset, self.pending_heredocs, self._in_substitution = outer
 
     # -- words
 
@@ -171,7 +175,10 @@ class BashWordParser(ABC):
         return LiteralText(text, self.offset + start, self.offset + end, quoted)
 
     def _read_unquoted(self, parts: list[WordPart], plain: re.Pattern[str], *, quoted: bool = False) -> None:
-        """Read text in which quotes may begin. It is itself `quoted` inside `"${...}"`."""
+        """Append text, quoted strings and expansions to `parts`, up to a character that ends them.
+
+        `plain` matches the characters that are ordinary in this place. `quoted` is set inside `"${...}"`.
+        """
         while self.spend():
             char = self.text[self.index]
             following = self.text[self.index + 1 : self.index + 2]
@@ -258,6 +265,7 @@ class BashWordParser(ABC):
         return part
 
     def _read_variable(self, start: int, *, quoted: bool) -> WordPart:
+        """Read the name after the `$` at `start`. Without a name, the `$` is literal text."""
         name = self._peek_text(_NAME)
         self.index += len(name)
         if _SPLIT_EXPANSION.match(self.text, self.index):
@@ -316,18 +324,22 @@ class BashWordParser(ABC):
         self.expect(closing)
 
     def _read_substitution(self) -> list[Statement]:
-        """Read statements and the closing parenthesis. A heredoc that began before them begins after their line."""
-        outer = self.heredocs, self._in_substitution
-        self.heredocs = []
+        """Read the statements of `$(...)` or `<(...)`, and the closing parenthesis.
+
+        The outer command's pending heredocs are set aside, because a newline in here does not start their bodies.
+        """
+        outer = self.pending_heredocs, self._in_substitution
+        self.pending_heredocs = []
         self._in_substitution = True
         statements = self.read_statements(")")
         self.expect(")")
-        if self.heredocs:
+        if self.pending_heredocs:
             self.fail("a heredoc ends outside of its substitution")
-        self.heredocs, self._in_substitution = outer
+        self.pending_heredocs, self._in_substitution = outer
         return statements
 
     def _read_backticks(self, escape: re.Pattern[str]) -> list[Statement]:
+        """Read a substitution after its opening backtick. As in bash, escapes are removed before it is parsed."""
         start = self.index
         code = self._peek_text(_IN_BACKTICKS)
         self.index += len(code)
@@ -340,8 +352,8 @@ class BashWordParser(ABC):
 
     def read_heredocs(self) -> None:
         """Read the bodies of the heredocs of the line that has just ended. Each replaces its delimiter."""
-        heredocs = self.heredocs
-        self.heredocs = []
+        heredocs = self.pending_heredocs
+        self.pending_heredocs = []
         for heredoc in heredocs:
             start = self.index
             delimiter = heredoc.target.literal or ""
@@ -354,7 +366,10 @@ class BashWordParser(ABC):
             heredoc.target = ShellWord(parts, self.offset + start, self.offset + end)
 
     def _read_lines(self, delimiter: str, *, joins: bool, strips_tabs: bool) -> tuple[str, int]:
-        """Return the lines before the delimiter, and where they end. As in bash, the end of the text ends them too."""
+        """Consume a heredoc up to its delimiter or the end of the text. Return its body and the body's end position.
+
+        With `joins`, a final backslash continues a line. `strips_tabs` is for `<<-`.
+        """
         lines: list[str] = []
         for match in (_CONTINUED_LINE if joins else _LINE).finditer(self.text, self.index):
             line = _CONTINUATION.sub(r"\1", match[1]) if joins and "\n" in match[1] else match[1]

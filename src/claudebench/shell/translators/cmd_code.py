@@ -82,17 +82,17 @@ class _CmdReader:
     def __init__(self, code: str, nested: int = 0) -> None:
         self.code = _PRIVATE.sub("?", code.replace("\r", "").replace("^\n", ""))
         self.index = 0
-        self.nested = nested  # in loops over the output of a command
-        self.brackets: list[int] = []  # positions in the output of those that are open
+        self.nested = nested  # the depth of `for /f` loops over a command's output
+        self.open_brackets: list[int] = []  # the position of each in the output of `script`
         self.tokens = 0
         self.expansions = [NOT_PARSED]  # as words of bash; `_NOT_PARSED_WORD` stands for the first
         self.variables = dict(_VARIABLES)
-        self.phrases: dict[str, str] = {}  # values with several words, which cmd inserts as text
+        self.multiword_values: dict[str, str] = {}  # values with several words, which cmd inserts as text
 
     def script(self) -> str:
         """Translate all of the code."""
         output: list[str] = []
-        group = -1  # position of the bracket whose partner was just closed
+        group = -1  # the output position at which the group that has just closed began, or -1
         while self.index < len(self.code):
             self.tokens += 1
             output += self._before_command(len(output))
@@ -104,8 +104,8 @@ class _CmdReader:
             group = -1
             if operator := _OPERATOR.match(self.code, self.index):
                 self.index = operator.end()
-                if operator[0] == ")" and self.brackets:
-                    group = self.brackets.pop()
+                if operator[0] == ")" and self.open_brackets:
+                    group = self.open_brackets.pop()
                 joins = operator[0] in ("|", "&&", "||")
                 if joins and not words:
                     output[-1:] = [f" {operator[0]} "]  # after a bracket
@@ -114,11 +114,14 @@ class _CmdReader:
         return "".join(output)
 
     def _before_command(self, position: int) -> list[str]:
-        """Skip conditions and open brackets. Return the assignments of loop variables."""
+        """Skip comments, `if` conditions, `for` headers and `(`. Return bash assignments for the loop variables.
+
+        Each `(` is remembered with `position`, the current length of the output, in case its group is redirected.
+        """
         loops: list[str] = []
         while True:
             if match := _BEFORE_COMMAND.match(self.code, self.index) or _IF.match(self.code, self.index):
-                self.brackets += [position] * match[0].count("(")
+                self.open_brackets += [position] * match[0].count("(")
             elif match := _FOR.match(self.code, self.index):
                 loops.append(f"{match['name']}={self._loop_values(match)}\n")
                 self.variables[match["name"]] = f'"${{{match["name"]}[@]}}"'
@@ -127,7 +130,10 @@ class _CmdReader:
             self.index = match.end()
 
     def _loop_values(self, match: re.Match[str]) -> str:
-        """Return the values of a `for` loop as the right-hand side of a bash assignment."""
+        """Return the values of a `for` loop as the right-hand side of a bash assignment.
+
+        `/l` counts, `/f` reads a command's output, a string or files, and `/r` searches a directory.
+        """
         kind = (match["kind"] or "").lower()
         values = match["values"].strip()
         if kind == "l":
@@ -153,14 +159,14 @@ class _CmdReader:
 
     def _words(self) -> list[str]:
         """Return the words up to the next operator. A backslash escapes a quote for the program, but not for cmd."""
-        if name := _GLUED_NAME.match(self.code, self.index):
+        if name := _GLUED_NAME.match(self.code, self.index):  # cmd reads `cd..` as `cd ..`
             self.code = f"{self.code[: name.end()]} {self.code[name.end() :]}"
         words = [""]
         in_string = False  # inside quotes, as cmd reads them
         in_argument = False  # inside quotes, as the program reads them
         while match := _PART.match(self.code, self.index):
             operator = _OPERATOR.match(self.code, self.index)
-            if operator and (operator[0] == "\n" or not in_string) and (operator[0] != ")" or self.brackets):
+            if operator and (operator[0] == "\n" or not in_string) and (operator[0] != ")" or self.open_brackets):
                 break
             self.index = match.end()
             self.tokens += 1
@@ -180,7 +186,7 @@ class _CmdReader:
                 if not words[-1].endswith(_REDIRECT):
                     words.append("")
             elif kind == "redirect" and not in_string:
-                words.append(self._insert(match[0]) + ("" if "&" in match[0] else _REDIRECT))
+                words.append(self._placeholder_for(match[0]) + ("" if "&" in match[0] else _REDIRECT))
             else:
                 words[-1] += self._part(match, kind)
         return [word for word in words if word]
@@ -192,23 +198,23 @@ class _CmdReader:
         """
         if kind in ("name", "delayed"):
             name = match[kind].upper()
-            phrase = self.phrases.get(name)
+            phrase = self.multiword_values.get(name)
             if phrase and len(self.code) + len(phrase) <= SOURCE_BYTES_MAX:
                 self.code = f"{self.code[: match.start()]}{phrase}{self.code[match.end() :]}"
                 self.index = match.start()
                 return ""
             bash_name = re.sub(r"[^A-Z0-9_]", "_", name)
-            return self._insert(self.variables.get(name, f'"${{{bash_name}}}"'))
+            return self._placeholder_for(self.variables.get(name, f'"${{{bash_name}}}"'))
         if kind == "parameter":
             name = match[kind]
             if name in self.variables:
-                return self._insert(self.variables[name])
+                return self._placeholder_for(self.variables[name])
             if name.isalpha():  # no loop defines this letter, so it is plain text
                 return match[0]
-            return self._insert('"$@"' if name == "*" else f'"${name}"')
+            return self._placeholder_for('"$@"' if name == "*" else f'"${name}"')
         return match[kind]
 
-    def _insert(self, code: str) -> str:
+    def _placeholder_for(self, code: str) -> str:
         """Store a piece of bash code, and return the placeholder character for it."""
         if len(self.expansions) == _EXPANSIONS_MAX:
             return _NOT_PARSED_WORD
@@ -287,7 +293,7 @@ class _CmdReader:
             return "set"
         self.variables[name.upper()] = f'"${{{name.upper()}}}"'
         if " " in value:
-            self.phrases[name.upper()] = value
+            self.multiword_values[name.upper()] = value
         return f"export {name.upper()}={self.to_bash(value) if value else ''}"
 
 

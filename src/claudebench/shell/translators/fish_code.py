@@ -103,13 +103,16 @@ class _FishReader:
         return NOT_PARSED
 
     def _statement(self, words: list[str], blocks: list[str], output: list[str]) -> str:
-        """Translate a statement. `blocks` has the keywords of the open blocks."""
+        """Translate a statement. `blocks` has the keywords of the open blocks.
+
+        It updates `blocks`, and may change the end of `output`, the bash code so far.
+        """
         while words and words[0] in ("and", "or", "not", "!", "time"):
             follows_command = output[-1].endswith("\n") and not output[-1].endswith((*_BLOCK_STARTS, "&\n"))
             if words[0] in _OPERATORS and follows_command:  # `a; and b` becomes `a && b`
                 output[-1] = f"{output[-1][:-1]} {_OPERATORS[words[0]]} "
             words = words[1:]
-        words = [self._multiplied("!" if word == "not" else word) for word in words]
+        words = [self._distribute_lists("!" if word == "not" else word) for word in words]
         name = words[0] if words else ""
         rest = words[1:]
         if name in ("end", "else", "case"):
@@ -124,8 +127,8 @@ class _FishReader:
             return _BLOCKS.get(name, f"{name} {{}}").replace("{}", first).rstrip()
         return self._assignment(rest) if name == "set" else _command(words)
 
-    def _multiplied(self, word: str) -> str:
-        """Translate a list inside a word: `x$list` is `xa xb`."""
+    def _distribute_lists(self, word: str) -> str:
+        """Translate a list inside a word as a brace expansion, because fish expands `x$list` to `xa xb`."""
         if _LIST.fullmatch(word):
             return word
         return _LIST.sub(lambda match: _braces(self.lists.get(match[1], [match[0]])), word)
@@ -158,7 +161,7 @@ class _FishReader:
         return f"{local}{name}=({' '.join(values)})"
 
     def _part(self, match: re.Match[str], kind: str) -> str:
-        """Return a part of a word."""
+        """Translate one token of a word to bash. After an opening `(` or double quote, read up to its end."""
         if kind == "open":
             return self._substitution()
         if kind == "double":
@@ -226,7 +229,10 @@ def _braces(values: list[str]) -> str:
 
 
 def _next_branch(name: str, rest: list[str], blocks: list[str], *, is_first: bool) -> str:
-    """Translate `end`, `else` and `case`."""
+    """Translate `end`, which pops the innermost of the open `blocks`, `else` or `case`.
+
+    Every `case` pattern becomes `*`, because all branches are checked anyway. `is_first` marks a switch's first `case`.
+    """
     if name == "end":
         return " ".join([_BLOCK_ENDS.get(blocks.pop(), "}") if blocks else NOT_PARSED, *rest])
     if name == "case":

@@ -77,7 +77,7 @@ class Bound(msgspec.Struct):
         return next((self.values[name] for name in names if name in self.values), NOTHING)
 
     def paths(self) -> Value:
-        """Return what the cmdlet works on: its path, or else its input."""
+        """Return the paths that the cmdlet works on: its `-Path` or a similar parameter, or else its pipeline input."""
         explicit = self.get("path", "literalpath", "filepath", "lp", "pspath")
         entries = self.piped.entries or {}  # the input binds to the path by the name of a property
         piped = next((entries[name] for name in ("path", "fullname", "pspath") if name in entries), self.piped)
@@ -109,6 +109,9 @@ def bind(parameters: Parameters, arguments: Sequence[Argument], piped: Value, *,
 
 
 def _add_positional(values: dict[str, Value], positions: Iterator[str], value: Value) -> None:
-    """Bind a value to the next free positional parameter, or add it to `rest`."""
+    """Bind a value to the next free positional parameter, or add it to `rest`.
+
+    `positions` yields the positional parameters' names, and is consumed across calls.
+    """
     name = next((name for name in positions if name not in values), "rest")
     values[name] = union((values[name], value)) if name in values else value

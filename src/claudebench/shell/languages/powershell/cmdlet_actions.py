@@ -1,4 +1,9 @@
-"""What cmdlets do: each function records the bash command with the same effect, and returns what the cmdlet prints."""
+"""What cmdlets do: each function records the bash command with the same effect, and returns what the cmdlet prints.
+
+`bound` holds the call's arguments by lower-case parameter name, and `bound.piped` its pipeline input. A `Value` lists
+an expression's possible texts in `items`. `shell.record` runs nothing: it adds a command for the guard's rules to
+check.
+"""
 
 from __future__ import annotations
 
@@ -64,11 +69,13 @@ def remove(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def clear(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Clear-Content` as `truncate`."""
     shell.record(["truncate", "-s", "0", *_files(bound.paths())])
     return NOTHING
 
 
 def copy(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Copy-Item` as `cp`. With `-PassThru`, it outputs the destination."""
     recursive = ["-r"] if bound.has("recurse") else []
     target = bound.get("destination")
     shell.record(["cp", *recursive, *_files(bound.paths()), *(_files(target) or ["."])], bound.paths())
@@ -76,6 +83,7 @@ def copy(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def move(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Move-Item` or `Rename-Item` as `mv`."""
     target = bound.get("destination", "newname")
     shell.record(["mv", *_files(bound.paths()), *(_files(target) or ["."])])
     return NOTHING
@@ -114,12 +122,13 @@ def write(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def append(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Add-Content` as a `>>` redirection."""
     bound.values["append"] = text_value("True")
     return write(shell, bound)
 
 
 def record_write(shell: PowerShellVisitor, redirects: Sequence[Redirect], content: Value) -> None:
-    """Record that a text goes into files."""
+    """Record a write as `echo TEXT > file`, or as `cat > file` if the text is unknown."""
     if content.known and content.items:
         shell.record(["echo", "\n".join(content.items)], redirects=redirects)
     else:
@@ -129,7 +138,7 @@ def record_write(shell: PowerShellVisitor, redirects: Sequence[Redirect], conten
 def read(shell: PowerShellVisitor, bound: Bound) -> Value:
     """Record `Get-Content` as `cat`, or return the variable that a path such as `Env:HOME` names."""
     if not _files(bound.paths()):
-        return _without_drive(shell, bound.paths())
+        return _resolve_variable_paths(shell, bound.paths())
     shell.record(["cat", *_files(bound.paths())])
     return Value((UNKNOWN,))
 
@@ -150,21 +159,24 @@ def list_files(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def get_item(shell: PowerShellVisitor, bound: Bound) -> Value:
-    return _without_drive(shell, bound.paths())
+    """Evaluate `Get-Item`, `Resolve-Path` and the like as their paths. `Env:HOME` gives that variable's value."""
+    return _resolve_variable_paths(shell, bound.paths())
 
 
-def _without_drive(shell: PowerShellVisitor, paths: Value) -> Value:
+def _resolve_variable_paths(shell: PowerShellVisitor, paths: Value) -> Value:
     """Return the values of variables instead of their paths, such as `Env:HOME`."""
     values = [shell.variable(path.lower()) if _VARIABLE.match(path) else Value((path,)) for path in paths.items]
     return union(values)._replace(block=paths.block, entries=paths.entries)
 
 
 def open_file(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Invoke-Item` as `xdg-open`."""
     shell.record(["xdg-open", *bound.paths().items])
     return NOTHING
 
 
 def unpack(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Expand-Archive` as `unzip`."""
     target = _files(bound.get("destinationpath"))
     force = ["-o"] if bound.has("force") else []
     shell.record(["unzip", *force, *_files(bound.paths()), *(["-d", *target] if target else [])])
@@ -172,6 +184,7 @@ def unpack(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def pack(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Compress-Archive` as `zip`."""
     shell.record(["zip", "-r", *_files(bound.get("destinationpath")), *_files(bound.paths())])
     return NOTHING
 
@@ -191,6 +204,7 @@ def get_location(_shell: PowerShellVisitor, _bound: Bound) -> Value:
 
 
 def join(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Evaluate `Join-Path`."""
     path = join_path(bound.paths(), bound.get("childpath"))
     rest = bound.get("additionalchildpath", "rest")
     return join_path(path, rest) if rest.items else path
@@ -204,6 +218,7 @@ def split(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def temporary_file(_shell: PowerShellVisitor, _bound: Bound) -> Value:
+    """Evaluate `New-TemporaryFile` as a file with an unknown name in `/tmp`."""
     return text_value(f"/tmp/{UNKNOWN_NONEMPTY}")  # noqa: S108
 
 
@@ -211,6 +226,7 @@ def temporary_file(_shell: PowerShellVisitor, _bound: Bound) -> Value:
 
 
 def print_text(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Write-Output` as `echo`, and pass its argument or input on."""
     value = bound.get("inputobject", "object", "message", "messagedata")
     value = value if value.items else bound.piped
     shell.record(["echo", *value.items])
@@ -224,6 +240,7 @@ def show(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def discard(_shell: PowerShellVisitor, _bound: Bound) -> Value:
+    """Evaluate `Out-Null`, which has no effect and no output."""
     return NOTHING
 
 
@@ -233,6 +250,7 @@ def pass_through(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def search(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Select-String` as `grep`. The matching lines are unknown."""
     shell.record(["grep", "-e", bound.get("pattern").text, *_files(bound.get("path", "literalpath"))])
     return Value((UNKNOWN_NONEMPTY,))
 
@@ -266,11 +284,13 @@ def get_variable(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def assign(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Handle `Set-Variable` and `New-Variable`."""
     shell.variables[bound.get("name").text.lower()] = bound.get("value")
     return NOTHING
 
 
 def alias(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Remember the alias that `Set-Alias` or `New-Alias` defines, so that later calls resolve to its target."""
     target = bound.get("value")
     if not target.known:
         shell.state.mark_uncertain("an alias is known only at run time")
@@ -282,6 +302,7 @@ def alias(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def evaluate(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Visit the code that `Invoke-Expression` gets as its argument or input."""
     code = bound.get("command")
     return shell.run_code(code if code.items else bound.piped)
 
@@ -294,13 +315,17 @@ def run_block(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def start(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record the program that `Start-Process` runs. `-Verb RunAs` counts as `sudo`."""
     elevated = bound.get("verb").text.lower() == "runas"
     shell.start_program(bound.get("filepath"), bound.get("argumentlist"), elevated=elevated)
     return UNKNOWN_VALUE
 
 
 def request(shell: PowerShellVisitor, bound: Bound) -> Value:
-    """Translate a web request into one of curl, whose rules know what leaves the machine."""
+    """Record `Invoke-WebRequest` or `Invoke-RestMethod` as `curl`, so that the rules on curl apply.
+
+    The response is unknown text with that command as its source, so rules can detect when it is run as code.
+    """
     first = len(shell.state.commands)
     words = ["curl"]
     for option, name in (("-X", "method"), ("-T", "infile"), ("-o", "outfile"), ("-d", "body"), ("-F", "form")):
@@ -313,6 +338,7 @@ def request(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def stop_process(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Stop-Process` as `kill` for ids, or as `pkill` for known names."""
     force = ["-9"] if bound.has("force") else []
     if bound.get("id").items:
         shell.record(["kill", *force, *bound.get("id").items])
@@ -329,6 +355,7 @@ def get_named(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def list_drives(_shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Evaluate `Get-PSDrive` as the roots of the named drives, by default `C:/`."""
     return Value(tuple(f"{name}:/" for name in bound.get("name").items or ("C",)))
 
 
@@ -339,12 +366,14 @@ def new_object(_shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def compile_code(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Report code that `Add-Type` compiles or loads as unchecked, because it is not analysed."""
     if bound.get("typedefinition", "memberdefinition", "path").items:
         shell.state.mark_unchecked("the .NET code of `Add-Type`")
     return NOTHING
 
 
 def query(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Invoke-Sqlcmd` or `Invoke-DbaQuery` as `sqlcmd`."""
     words = ["sqlcmd"]
     for option, name in (("-S", "serverinstance"), ("-d", "database"), ("-i", "inputfile"), ("-Q", "query")):
         if bound.get(name).items:
@@ -354,11 +383,13 @@ def query(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def download(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Start-BitsTransfer` as `curl -o`."""
     shell.record(["curl", "-o", *_files(bound.get("destination")), *bound.get("source").items])
     return NOTHING
 
 
 def mail(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Send-MailMessage` as a `curl` upload of its attachments."""
     files = [word for path in _files(bound.get("attachments")) for word in ("-T", path)]
     shell.record(["curl", *files, f"smtp://{bound.get('smtpserver').text}"], bound.get("body"))
     return NOTHING
@@ -374,13 +405,14 @@ def call_wmi(shell: PowerShellVisitor, bound: Bound) -> Value:
 
 
 def configure_service(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Set-Service` as `systemctl disable` if it disables the service, and otherwise as `systemctl enable`."""
     disables = bound.get("startuptype").text.lower() == "disabled"
     shell.record(["systemctl", "disable" if disables else "enable", *bound.get("name").items])
     return NOTHING
 
 
 def run_program(*words: str) -> Run:
-    """Return the translation of a cmdlet that works as a program of Linux with its first operand."""
+    """Return a handler that records a cmdlet as `words` plus its target: `Stop-Service x` as `systemctl stop x`."""
 
     def run(shell: PowerShellVisitor, bound: Bound) -> Value:
         if not bound.has("whatif"):
@@ -392,6 +424,7 @@ def run_program(*words: str) -> Run:
 
 
 def format_volume(shell: PowerShellVisitor, bound: Bound) -> Value:
+    """Record `Format-Volume` as `format`, assuming drive C if none is named. `-WhatIf` is a dry run."""
     if not bound.has("whatif"):
         letters = bound.get("driveletter")
         shell.record(["format", *(f"{letter[:1]}:" for letter in letters.items or ("C",))])

@@ -65,6 +65,7 @@ class ExpressionParser(TextReader, ABC):
     # -- blocks
 
     def enclosed(self, opener: str, closer: str) -> ScriptBlock:
+        """Parse the statements between two brackets, and consume both brackets."""
         self.expect(opener)
         block = self.script(closer)
         self.position += 1
@@ -74,6 +75,7 @@ class ExpressionParser(TextReader, ABC):
         return self.enclosed("{", "}")
 
     def condition(self) -> tuple[Statement, ...]:
+        """Parse statements in parentheses, as after `if` or `$`."""
         return self.enclosed("(", ")").statements
 
     def attribute(self) -> None:
@@ -156,7 +158,7 @@ class ExpressionParser(TextReader, ABC):
     def dollar(self) -> Expression:
         """Parse `$(...)`, a variable, or a literal dollar sign."""
         if self.accept("$("):
-            self.position -= 1
+            self.position -= 1  # back to the parenthesis, which `condition` expects
             return Statements(self.condition())
         variable = self.take(VARIABLE)
         if variable is None:
@@ -184,6 +186,7 @@ class ExpressionParser(TextReader, ABC):
                 return target
 
     def arguments(self) -> tuple[Expression, ...]:
+        """Parse the parenthesised arguments of a method call or an attribute."""
         self.expect("(")
         arguments: list[Expression] = []
         while True:
@@ -225,12 +228,14 @@ class ExpressionParser(TextReader, ABC):
         return Text((self.verbatim_string(),))
 
     def verbatim_string(self) -> str:
+        """Consume a single-quoted string and return its text. A doubled quote stands for one."""
         match = self.take(_VERBATIM_STRING)
         if match is None:
             raise PowerShellSyntaxError
         return match[1].replace("''", "'")
 
     def expandable_string(self) -> Expression:
+        """Parse a double-quoted string from its opening quote, with its variables and substitutions."""
         self.position += 1
         parts: list[str | Expression] = []
         while True:
@@ -242,6 +247,7 @@ class ExpressionParser(TextReader, ABC):
                 parts.append(self.string_part())
 
     def here_string(self) -> Expression:
+        """Parse this parser's whole text as the body of a `@"..."@` string, in which quotes are ordinary characters."""
         parts: list[str | Expression] = []
         while char := self.next():
             if char == '"':
@@ -252,6 +258,7 @@ class ExpressionParser(TextReader, ABC):
         return join_parts(parts)
 
     def string_part(self) -> str | Expression:
+        """Parse the next piece of a double-quoted string: plain text, a backtick escape or a `$` expansion."""
         if plain := self.take(_EXPANDABLE):
             return plain[0]
         if self.next() == "`":

@@ -1,4 +1,9 @@
-"""Evaluates expressions, and records what the methods of .NET do."""
+"""Evaluates expressions, and records what the methods of .NET do.
+
+Nothing is run. A `Value` lists an expression's possible texts in `items`, and a file or process object is represented
+by its path or name. `shell.record` adds the equivalent bash command for the guard's rules to check.
+`union(arguments[:1])` is the first argument, or an empty value if there is none.
+"""
 
 from __future__ import annotations
 
@@ -64,6 +69,7 @@ def evaluate(shell: PowerShellVisitor, expression: Expression) -> Value:
 
 
 def _text(shell: PowerShellVisitor, text: Text) -> Value:
+    """Evaluate a string, inserting each possible value of its variables and substitutions."""
     if len(text.parts) == 1 and isinstance(text.parts[0], str):
         return Value(text.parts)  # type: ignore[arg-type]
     return concatenate(text_value(part) if isinstance(part, str) else shell.evaluate(part) for part in text.parts)
@@ -74,6 +80,7 @@ def _variable(shell: PowerShellVisitor, variable: Variable) -> Value:
 
 
 def _array(shell: PowerShellVisitor, array: Array) -> Value:
+    """Evaluate an array as one flat list of items. Above `ITEMS_MAX`, it is deduplicated and truncated."""
     values = [shell.evaluate(item) for item in array.items]
     items = tuple(item for value in values for item in value.items)
     merged = union(values)._replace(is_array=True)
@@ -92,6 +99,7 @@ def _block(shell: PowerShellVisitor, block: ScriptBlock) -> Value:
 
 
 def _statements(shell: PowerShellVisitor, expression: Statements) -> Value:
+    """Evaluate `(...)` or `$(...)`. A single statement gives its value even if it is an assignment."""
     if len(expression.statements) == 1:
         return shell.statement(expression.statements[0])
     return shell.statements(expression.statements)
@@ -208,22 +216,26 @@ def _copy(shell: PowerShellVisitor, target: Value, arguments: Sequence[Value]) -
 
 
 def _download_text(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
+    """Record `DownloadString(url)` and the like as `curl`. Return unknown text with that command as its source."""
     first = len(shell.state.commands)
     shell.record(["curl", *union(arguments[:1]).items])
     return Value((UNKNOWN,), shell.state.commands_since(first))
 
 
 def _download_file(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
+    """Record `DownloadFile(url, path)` as `curl -o`."""
     shell.record(["curl", "-o", *_paths(union(arguments[1:2])), *union(arguments[:1]).items])
     return NOTHING
 
 
 def _upload(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
+    """Record `UploadFile(url, ..., path)` as `curl -T`."""
     shell.record(["curl", "-T", *_paths(union(arguments[-1:])), *union(arguments[:1]).items])
     return UNKNOWN_VALUE
 
 
 def _run_text(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
+    """Visit the PowerShell code passed to `InvokeScript`, `AddScript` or `NewScriptBlock`."""
     shell.run_code(union(arguments[:1]))
     return UNKNOWN_VALUE
 
@@ -234,11 +246,12 @@ def _kill(shell: PowerShellVisitor, target: Value, _arguments: Sequence[Value]) 
 
 
 def end_processes(shell: PowerShellVisitor, processes: Value, *options: str) -> None:
-    """Record the end of processes, each of which is given by its name or by an unknown id."""
+    """Record `pkill` if the processes' names are known, and otherwise `kill`."""
     shell.record(["pkill" if processes.known else "kill", *options, *processes.items])
 
 
 def _delete_argument(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Value]) -> Value:
+    """Record `DeleteFolder(path)` or `DeleteFile(path)` as `rm -r`."""
     return _remove_tree(shell, arguments)
 
 
@@ -253,21 +266,24 @@ def _run_line(shell: PowerShellVisitor, _target: Value, arguments: Sequence[Valu
 
 
 def _split(_shell: PowerShellVisitor, target: Value, arguments: Sequence[Value]) -> Value:
+    """Evaluate `text.Split(characters)`. With too many parts, the result is unknown."""
     separators = "".join(union(arguments[:1]).items) or " "
     parts = [part for item in target.items for part in re.split(f"[{re.escape(separators)}]", item)]
     return Value(tuple(parts), target.source) if len(parts) <= ITEMS_MAX else Value((UNKNOWN,), target.source)
 
 
-def _entries_of(_shell: PowerShellVisitor, target: Value, _arguments: Sequence[Value]) -> Value:
+def _directory_entries(_shell: PowerShellVisitor, target: Value, _arguments: Sequence[Value]) -> Value:
+    """Evaluate `GetFiles()` and the like as the glob `directory/*`."""
     return join_path(target, text_value("*"))
 
 
-def _add_program(shell: PowerShellVisitor, _target: Value, _arguments: Sequence[Value]) -> Value:
+def _add_command(shell: PowerShellVisitor, _target: Value, _arguments: Sequence[Value]) -> Value:
+    """Mark the line as uncertain for `AddCommand`, which builds a command over several calls."""
     shell.state.mark_uncertain("it puts a command together with .NET")
     return UNKNOWN_VALUE
 
 
-def _create(shell: PowerShellVisitor, target: Value, arguments: Sequence[Value]) -> Value:
+def _create_process(shell: PowerShellVisitor, target: Value, arguments: Sequence[Value]) -> Value:
     """Record the command line passed to `Win32_Process.Create`."""
     return _run_line(shell, target, arguments) if target.text.lower() == "win32_process" else UNKNOWN_VALUE
 
@@ -279,10 +295,10 @@ _METHODS: dict[str, Callable[[PowerShellVisitor, Value, Sequence[Value]], Value]
     "kill": _kill,
     **dict.fromkeys(("deletefolder", "deletefile"), _delete_argument),
     **dict.fromkeys(("run", "exec", "shellexecute"), _run_line),
-    "create": _create,
+    "create": _create_process,
     "split": _split,
-    "addcommand": _add_program,
-    **dict.fromkeys(("getdirectories", "getfiles", "getfilesysteminfos", "enumeratefiles"), _entries_of),
+    "addcommand": _add_command,
+    **dict.fromkeys(("getdirectories", "getfiles", "getfilesysteminfos", "enumeratefiles"), _directory_entries),
     **dict.fromkeys(("downloadstring", "downloaddata", "getstringasync", "openread"), _download_text),
     **dict.fromkeys(("downloadfile", "downloadfileasync", "downloadfiletaskasync"), _download_file),
     **dict.fromkeys(("uploadfile", "uploadfileasync"), _upload),
@@ -314,23 +330,27 @@ def _copy_static(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
 
 
 def _write(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Record `[IO.File]::WriteAllText(path, text)` and the like as `echo text > path`."""
     redirects = [Redirect(">", path) for path in _paths(union(arguments[:1]))]
     shell.record(["echo", *union(arguments[1:2]).items], redirects=redirects)
     return NOTHING
 
 
 def _read(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Record `[IO.File]::ReadAllText(path)` and the like as `cat`. Return unknown text with that source."""
     first = len(shell.state.commands)
     shell.record(["cat", *_paths(union(arguments[:1]))])
     return Value((UNKNOWN,), shell.state.commands_since(first))
 
 
 def _list(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Record `[IO.Directory]::GetFiles(path)` and the like as `ls`, and return the glob `path/*`."""
     shell.record(["ls", *_paths(union(arguments[:1]))])
     return join_path(union(arguments[:1]), text_value("*"))
 
 
 def _combine(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Evaluate `[IO.Path]::Combine` or `Join`."""
     path = arguments[0] if arguments else UNKNOWN_VALUE
     for part in arguments[1:]:
         path = join_path(path, part)
@@ -338,6 +358,7 @@ def _combine(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
 
 
 def _start(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Record the program that `[Diagnostics.Process]::Start(program, arguments)` runs."""
     shell.start_program(union(arguments[:1]), union(arguments[1:]) if len(arguments) > 1 else NOTHING)
     return UNKNOWN_VALUE
 
@@ -347,7 +368,7 @@ def _folder(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
     return text_value(*(_FOLDERS.get(item.lower(), UNKNOWN_NONEMPTY) for item in union(arguments[:1]).items))
 
 
-def _environment(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+def _get_environment(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
     return shell.variable(f"env:{arguments[0].text.lower()}") if arguments else UNKNOWN_VALUE
 
 
@@ -367,21 +388,24 @@ def _set_environment(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Va
 
 
 def _script_block(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Visit the code of `[ScriptBlock]::Create(text)` now. Return an empty block, so a later call adds nothing."""
     shell.run_code(union(arguments[:1]))
     return Value(block=ScriptBlock(()))
 
 
-def _load(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+def _load_assembly(shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Mark the line as uncertain if the argument of `[Reflection.Assembly]::Load` is unknown."""
     if not union(arguments).known:
         shell.state.mark_uncertain("it loads a program that is known only at run time")
     return UNKNOWN_VALUE
 
 
-def _temporary(_shell: PowerShellVisitor, _arguments: Sequence[Value]) -> Value:
+def _temporary_path(_shell: PowerShellVisitor, _arguments: Sequence[Value]) -> Value:
     return text_value(f"/tmp/{UNKNOWN_NONEMPTY}")  # noqa: S108
 
 
 def _first_argument(_shell: PowerShellVisitor, arguments: Sequence[Value]) -> Value:
+    """Evaluate `[Type]::new(x)` or `GetFullPath(x)` as `x`, so that the result stands for that path."""
     return union(arguments[:1]) if arguments else NONEMPTY_VALUE
 
 
@@ -407,15 +431,15 @@ _STATIC_METHODS: dict[str, Callable[[PowerShellVisitor, Sequence[Value]], Value]
     "io.path.combine": _combine,
     "io.path.join": _combine,
     "io.path.getfullpath": _first_argument,
-    "io.path.gettemppath": _temporary,
-    "io.path.gettempfilename": _temporary,
+    "io.path.gettemppath": _temporary_path,
+    "io.path.gettempfilename": _temporary_path,
     "diagnostics.process.start": _start,
     "environment.getfolderpath": _folder,
-    "environment.getenvironmentvariable": _environment,
+    "environment.getenvironmentvariable": _get_environment,
     "environment.expandenvironmentvariables": _expand,
     "environment.setenvironmentvariable": _set_environment,
     "scriptblock.create": _script_block,
-    "reflection.assembly.load": _load,
+    "reflection.assembly.load": _load_assembly,
 }
 
 _EVALUATORS: dict[type, Callable[..., Value]] = {

@@ -99,6 +99,7 @@ def _locate_code(words: Sequence[ExpandedWord]) -> tuple[str, Sequence[ExpandedW
 
 
 def _decode(text: str) -> str | None:
+    """Decode the value of `-EncodedCommand`, which is UTF-16 in base64. Return None if it is invalid."""
     try:
         return b64decode(text, validate=True).decode("utf-16-le")
     except (binascii.Error, UnicodeDecodeError, ValueError):
@@ -106,6 +107,7 @@ def _decode(text: str) -> str | None:
 
 
 def _follow_stdin(visitor: Visitor, command: CommandBuilder) -> None:
+    """Visit the code that PowerShell reads from standard input. Unknown input makes the line uncertain."""
     stdin = visitor.stdin_of(command)
     if stdin.text is not None:
         visit_powershell(visitor, stdin.text, command.without_input())

@@ -79,8 +79,13 @@ def parse_powershell(text: str) -> ScriptBlock:
 
 
 class _Parser(ExpressionParser):
+    """A recursive parser for PowerShell statements, pipelines and commands.
+
+    A keyword's method, such as `foreach`, starts after the keyword. Control flow is reduced to
+    `Compound(always, bodies)`: the statements that are taken to run in any case, and the blocks that may run.
+    """
+
     # -- statements
-    """A recursive parser for PowerShell statements, pipelines and commands."""
 
     def script(self, closer: str) -> ScriptBlock:
         self.depth += 1
@@ -129,6 +134,7 @@ class _Parser(ExpressionParser):
             self.accept(",")
 
     def statement(self) -> Statement:
+        """Parse one statement. A word such as `process` is a keyword only if a block follows it."""
         self.count()
         keyword = self.keyword()
         handle = _STATEMENTS.get(keyword)
@@ -148,6 +154,7 @@ class _Parser(ExpressionParser):
         return Compound(tuple(conditions), tuple(bodies))
 
     def loop(self) -> Statement:
+        """Parse the `(...) {...}` of a `while` or `for` loop."""
         return Compound(self.condition(), (self.block(),))
 
     def foreach(self) -> Statement:
@@ -161,12 +168,14 @@ class _Parser(ExpressionParser):
         return Foreach((variable[1] or variable[2] or "").lower(), values, self.block())
 
     def do_loop(self) -> Statement:
+        """Parse `do {...} while (...)` or `until (...)`. The body runs at least once."""
         body = self.block()
         if not self.accept_keyword("while", "until"):
             raise PowerShellSyntaxError
         return Compound((*body.statements, *self.condition()), ())
 
     def switch(self) -> Statement:
+        """Parse `switch [options] (value) { pattern {...} ... }`. `-File PATH` can replace the value."""
         self.skip(SPACE)
         values: tuple[Statement, ...] = ()
         while option := self.take(_OPTION):
@@ -214,6 +223,7 @@ class _Parser(ExpressionParser):
         return self.chain() if self.next() and self.next() not in _ENDS_COMMAND else Pipeline(())
 
     def function(self) -> Statement:
+        """Parse a function definition. A scope in its name, as in `global:f`, is dropped."""
         self.skip(SPACE)
         name = self.take(WORD)
         if name is None:
@@ -235,6 +245,7 @@ class _Parser(ExpressionParser):
         return Pipeline(())
 
     def unsupported(self) -> Statement:
+        """Refuse `class`, `workflow` and `configuration`, so that the line counts as uncertain."""
         raise PowerShellSyntaxError
 
     # -- pipelines
@@ -264,7 +275,7 @@ class _Parser(ExpressionParser):
         while self.take(_NEXT_LINE_PIPE):
             self.skip(SPACE)
             element = self.pipeline_element()
-            if isinstance(element, Command):  # its input belongs to what it does
+            if isinstance(element, Command):  # a message quotes it with the stages that feed it
                 element = replace(element, written=self.text[start : self.position].rstrip())
             elements.append(element)
         return Pipeline(tuple(elements))
@@ -301,7 +312,7 @@ class _Parser(ExpressionParser):
         start = self.position
         elements: list[Expression | Option] = []
         redirections = []
-        literal = True  # the name of the program, and what follows `--`
+        literal = True  # a leading dash starts no option in the program's name, or after `--`
         while True:
             self.skip(BLANK)
             if not self.next() or self.next() in _ENDS_COMMAND:
@@ -320,6 +331,7 @@ class _Parser(ExpressionParser):
         return Command(call, tuple(elements), tuple(redirections), self.text[start : self.position].rstrip())
 
     def option_or_argument(self) -> Expression | Option:
+        """Parse `-Name`, `-Name:value` or an ordinary argument."""
         option = self.take(_OPTION)
         if option is None:
             return self.argument_list()

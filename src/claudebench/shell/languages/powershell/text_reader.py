@@ -12,6 +12,7 @@ _PLAIN_SIGNS = str.maketrans(
     {**dict.fromkeys("\u2013\u2014\u2015", "-"), **dict.fromkeys("\u2018\u2019\u201a\u201b", "'")}
     | dict.fromkeys("\u201c\u201d\u201e", '"')
 )
+# All three skip comments. `BLANK` stops at a newline, `SPACE` does not, and `SEPARATORS` also skips `;`.
 BLANK = re.compile(r"(?>(?:[ \t\f\v\x85\xa0]++|`\r?\n|#[^\r\n]*+|<#.*?#>)*)", re.DOTALL)
 SPACE = re.compile(r"(?>(?:\s++|`\r?\n|#[^\r\n]*+|<#.*?#>)*)", re.DOTALL)
 SEPARATORS = re.compile(r"(?>(?:[\s;]++|`\r?\n|#[^\r\n]*+|<#.*?#>)*)", re.DOTALL)

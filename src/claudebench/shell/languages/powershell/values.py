@@ -41,6 +41,7 @@ class Value(NamedTuple):
 
     @property
     def known(self) -> bool:
+        """Whether no possible text has a part that is known only at run time."""
         return not any(map(has_unknown, self.items))
 
 
@@ -118,6 +119,7 @@ def to_path(text: str) -> str:
 
 
 def join_path(parent: Value, child: Value) -> Value:
+    """Return `parent/child` for each combination of their possible texts."""
     return concatenate(
         (parent._replace(items=tuple(item.rstrip("/\\") for item in parent.items)), text_value("/"), child)
     )

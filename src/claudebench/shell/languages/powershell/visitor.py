@@ -1,4 +1,7 @@
-"""Visits the syntax tree of PowerShell code and records the commands with the same effect in bash."""
+"""Visits the syntax tree of PowerShell code and records the commands with the same effect in bash.
+
+Nothing is run: the guard's rules check the recorded commands. A `Value` lists all texts that an expression may have.
+"""
 
 from __future__ import annotations
 
@@ -65,8 +68,8 @@ class PowerShellVisitor:
         self.variables: dict[str, Value] = {}
         self.functions: dict[str, ScriptBlock] = {}
         self.aliases: dict[str, str] = {}
-        self.calls = 0  # the depth of nested calls
-        self._written = ""  # the source text of the current command, see `writing`
+        self.call_depth = 0
+        self._source_text = ""  # the source text of the current command, see `_with_source_command`
         self._redirects: Sequence[Redirect] = ()
 
     # -- scripts and statements
@@ -74,7 +77,7 @@ class PowerShellVisitor:
     def visit_text(self, text: str) -> Value:
         """Visit code that is text, such as the argument of `Invoke-Expression`."""
         self.state.bytes += len(text)
-        if self.calls >= NESTED_MAX or self.state.bytes > SOURCE_BYTES_MAX:
+        if self.call_depth >= NESTED_MAX or self.state.bytes > SOURCE_BYTES_MAX:
             self.state.mark_partial("shells are nested too deeply")
             return UNKNOWN_VALUE
         try:
@@ -108,8 +111,12 @@ class PowerShellVisitor:
         self.record([*wrapper, _program_name(to_path(name)), *words])
 
     def call(self, block: ScriptBlock, arguments: Sequence[Argument] = (), **variables: Value) -> Value:
-        """Visit a block or a function with its arguments. Return what it prints."""
-        if self.calls >= CALLS_MAX:
+        """Visit a block or a function with its arguments. Return what it prints.
+
+        `variables` sets automatic variables, such as `$_` and `$input`. They and the parameters are restored
+        afterwards.
+        """
+        if self.call_depth >= CALLS_MAX:
             return UNKNOWN_VALUE
         named, rest = _match_parameters(block, arguments)
         piped = variables.get("input", NOTHING)
@@ -119,9 +126,9 @@ class PowerShellVisitor:
                 named.setdefault(parameter.name, default)
         before = {name: self.variables.get(name) for name in (*named, *variables, "args")}
         self.variables |= {**named, **variables, "args": rest}
-        self.calls += 1
+        self.call_depth += 1
         result = self.statements(block.statements)
-        self.calls -= 1
+        self.call_depth -= 1
         for name, value in before.items():
             if value is None:
                 self.variables.pop(name, None)
@@ -138,6 +145,7 @@ class PowerShellVisitor:
         return union(printed or [NOTHING])
 
     def statement(self, statement: Statement) -> Value:
+        """Visit one statement and return its possible output, which is unknown once a work limit is reached."""
         if self.state.exceeds_step_limit():
             return UNKNOWN_VALUE
         if len(self.state.commands) > COMMANDS_MAX:
@@ -146,9 +154,11 @@ class PowerShellVisitor:
         return _STATEMENTS[type(statement)](self, statement)
 
     def compound(self, statement: Compound) -> Value:
+        """Visit a statement such as `if` or `try`: first the parts that always run, then each body that may run."""
         return union([self.statements(statement.always), *map(self.branch, statement.bodies)])
 
     def foreach(self, statement: Foreach) -> Value:
+        """Visit a loop's body with the loop variable holding all its possible values at once."""
         values = self.statements(statement.values)
         self.variables[statement.variable] = values.element if values.items else UNKNOWN_VALUE
         return self.branch(statement.body)
@@ -165,11 +175,12 @@ class PowerShellVisitor:
         result = self.statements(body.statements)
         if self.variables != before:
             self._merge_variables(before)
-            result = self.statements(body.statements)
+            result = self.statements(body.statements)  # a second iteration sees the changed variables
             self._merge_variables(before)
         return result
 
     def _merge_variables(self, before: dict[str, Value]) -> None:
+        """Add each changed variable's value in `before` to its possible values, since the change may not have run."""
         for name, value in self.variables.items():
             if name in before and before[name] != value:
                 self.variables[name] = union((before[name], value))
@@ -252,7 +263,7 @@ class PowerShellVisitor:
         if isinstance(first, ScriptBlock):
             return self.call(first, self.arguments(command.elements[1:]), input=piped, _=piped)
         name = self.evaluate(first) if not isinstance(first, Option) else Value((first.name,))
-        with self.writing(command.written, redirects):
+        with self._with_source_command(command.written, redirects):
             programs = [name._replace(items=(item,)) for item in name.items] or [name]  # it may be any of these
             return union([self.run(program, command, piped) for program in programs])
 
@@ -281,6 +292,7 @@ class PowerShellVisitor:
         return piped if piped.items and _CMDLET.fullmatch(program) else UNKNOWN_VALUE  # most cmdlets pass objects on
 
     def arguments(self, elements: Sequence[Expression | Option], *, visit_blocks: bool = True) -> list[Argument]:
+        """Evaluate a command's arguments. `visit_blocks=False` is for cmdlets that visit their script blocks later."""
         arguments = []
         for element in elements:
             if isinstance(element, Option):
@@ -296,6 +308,7 @@ class PowerShellVisitor:
         return arguments
 
     def _argument_value(self, element: Expression, *, visit_blocks: bool) -> Value:
+        """Evaluate an argument. Without `visit_blocks`, a script block is returned without recording its commands."""
         if isinstance(element, ScriptBlock) and not visit_blocks:
             return Value(block=element)
         return self.evaluate(element)
@@ -322,7 +335,11 @@ class PowerShellVisitor:
         redirects: Sequence[Redirect] = (),
         assignments: Sequence[tuple[str, str]] = (),
     ) -> None:
-        """Record a command. `values` are those behind its words, if they are known."""
+        """Record a bash command, and the commands that it would start.
+
+        `values` show which earlier commands' output it uses, as when a download is run. They are paired with `words` by
+        position, and may be fewer.
+        """
         outer = self.visitor.outer
         sources = [*(value.source for value in values), *([EMPTY_RANGE] * len(words))]
         command = CommandBuilder(
@@ -335,18 +352,18 @@ class PowerShellVisitor:
             wrappers=outer.wrappers,
             wrapper_spans=outer.wrapper_spans,
             substitutions=next((value.source for value in values if value.source != EMPTY_RANGE), EMPTY_RANGE),
-            written=self._written,
+            written=self._source_text,
         )
         follow_command(self.visitor, command)
 
     @contextmanager
-    def writing(self, written: str, redirects: Sequence[Redirect]) -> Iterator[None]:
-        """Give the commands that are recorded in this block their text and redirections."""
-        before = self._written, self._redirects
-        self._written = written
+    def _with_source_command(self, written: str, redirects: Sequence[Redirect]) -> Iterator[None]:
+        """Attach a PowerShell command's source text and redirections to the bash commands recorded in this block."""
+        before = self._source_text, self._redirects
+        self._source_text = written
         self._redirects = redirects
         yield
-        self._written, self._redirects = before
+        self._source_text, self._redirects = before
 
 
 _STATEMENTS: dict[type, Callable[..., Value]] = {
