@@ -212,6 +212,7 @@ def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | Non
 
 
 def _check_size(source: Path, folder: Path, total: int) -> None:
+    """Raise InvalidBackup if `total` unpacked bytes suggest a decompression bomb, or do not fit on the disk."""
     if total > max(RATIO_FROM, RATIO_MAX * source.stat().st_size):
         raise InvalidBackup(f"{source} would unpack to {total:,} bytes, which no backup of this size has")
     free = shutil.disk_usage(folder).free
@@ -220,6 +221,7 @@ def _check_size(source: Path, folder: Path, total: int) -> None:
 
 
 def _read_manifest(source: Path, stream: gzip.GzipFile) -> BackupManifest:
+    """Read and validate the manifest, which is the archive's first member. `source` is only for messages."""
     member = _read_header(source, stream)
     if member is None or member.name != MANIFEST or member.size > MANIFEST_MAX:
         raise InvalidBackup(f"{source} is not a backup: it does not begin with a manifest")
@@ -241,6 +243,7 @@ def _read_manifest(source: Path, stream: gzip.GzipFile) -> BackupManifest:
 
 
 def _check_parts(source: Path, parts: list[BackupPart]) -> None:
+    """Raise InvalidBackup if a manifest lists an unknown part, a part twice, or an impossible size."""
     names = [part.name for part in parts]
     if unknown := next((name for name in names if name not in PART_BYTES_MAX), None):
         raise InvalidBackup(f"the manifest of {source} lists an unknown part: {unknown[:60]!r}")
@@ -257,7 +260,7 @@ def _read_header(source: Path, stream: gzip.GzipFile) -> tarfile.TarInfo | None:
     Only regular files are accepted. `tarfile` itself would also read links and headers of unlimited size.
     """
     block = _read_exactly(stream, tarfile.BLOCKSIZE)
-    if not any(block):
+    if not any(block):  # a block of zeros ends a tar file
         return None
     member = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
     if member.type not in REGULAR_TYPES or member.size < 0:
@@ -266,6 +269,7 @@ def _read_header(source: Path, stream: gzip.GzipFile) -> tarfile.TarInfo | None:
 
 
 def _read_content(stream: gzip.GzipFile, member: tarfile.TarInfo) -> Iterator[bytes]:
+    """Yield the content of the member whose header was just read, then advance to the next header."""
     left = member.size
     while left:
         chunk = _read_exactly(stream, min(left, CHUNK))
@@ -283,6 +287,7 @@ def _read_exactly(stream: gzip.GzipFile, size: int) -> bytes:
 
 
 def _extract(source: Path, stream: gzip.GzipFile, member: tarfile.TarInfo, part: BackupPart, target: Path) -> None:
+    """Write a member's content to the new file `target`, and check its size and checksum against the manifest."""
     if member.size != part.bytes:
         raise InvalidBackup(f"{part.name} in {source} is damaged: its size differs from the manifest")
     fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -299,6 +304,7 @@ def _extract(source: Path, stream: gzip.GzipFile, member: tarfile.TarInfo, part:
 
 @contextmanager
 def _open_archive(source: Path) -> Iterator[gzip.GzipFile]:
+    """Open a backup as a decompressed stream. Tar and gzip errors in the block become InvalidBackup."""
     if not source.exists():
         raise SettingsError(f"{source} does not exist")
     if not source.is_file():  # it is read twice, which a pipe does not permit

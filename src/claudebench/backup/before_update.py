@@ -52,7 +52,7 @@ async def reversible_start(data_dir: DataDir, started: AsyncExitStack) -> AsyncI
     if previous_build == running_build():
         yield
         return
-    has_data = (path / "engine.json").exists()
+    has_data = (path / "engine.json").exists()  # an embedded store has run here before
     if has_data:
         await _stop_orphan(data_dir)
         _save(path, pending)
@@ -96,7 +96,7 @@ def _save(path: Path, pending: Path) -> None:
 
 
 async def _roll_back(data_dir: DataDir, pending: Path) -> None:
-    """Replace the data by the copy. This can be repeated after a crash."""
+    """Replace the data by the copy in `pending`, then delete the copy. This can be repeated after a crash."""
     await _stop_orphan(data_dir)
     shutil.rmtree(data_dir.path / APPEND_ONLY, ignore_errors=True)
     for name in (*DATA_FILES, "record.db-shm"):
@@ -107,6 +107,7 @@ async def _roll_back(data_dir: DataDir, pending: Path) -> None:
 
 
 async def _stop_orphan(data_dir: DataDir) -> None:
+    """Stop an embedded store that has outlived its server, so that nothing writes to the data files."""
     if data_dir.is_store_running():  # its server was killed
         orphan = EmbeddedStore(data_dir)
         await orphan.start()  # attaches to the running store
@@ -127,6 +128,7 @@ def _copy(source: Path, target: Path, names: tuple[str, ...]) -> None:
 
 
 def _rename(folder: Path, name: str) -> Path:
+    """Rename a folder within its parent, flush that to disk, and return the new path."""
     renamed = folder.rename(folder.with_name(name))
     sync_folder(folder.parent)
     return renamed

@@ -1,4 +1,4 @@
-"""Copies the record of a running server: an SQLite file, or the rows of a PostgreSQL database.
+"""Copies the record, a running server's SQL database: an SQLite file, or the rows of a PostgreSQL database.
 
 Rows are JSON lines. The first line has the revision of the tables. Each table begins with a line that has its name and
 columns.
@@ -59,7 +59,7 @@ def copy_sqlite(source: Path, folder: Path) -> Path:
 
 
 def check_sqlite(path: Path) -> None:
-    """Raise InvalidBackup if an SQLite file is damaged."""
+    """Raise InvalidBackup if an SQLite file is damaged, contains foreign code, or has a newer schema."""
     if not path.stat().st_size:
         raise InvalidBackup("the record in this backup is damaged: it is empty")
     try:
@@ -103,6 +103,7 @@ async def copy_rows(url: str, folder: Path) -> Path:
 
 
 def _write_rows(connection: Connection, target: Path) -> None:
+    """Write all tables to `target` as JSON lines, from one consistent snapshot of the database."""
     connection.execute(text("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY"))
     encode = msgspec.json.Encoder().encode
     with target.open("wb") as file:
@@ -178,6 +179,7 @@ def _check_empty(connection: Connection) -> None:
 
 
 def _check_revision(file: IO[bytes]) -> None:
+    """Consume the first line of a rows file, and raise InvalidBackup unless it has this version's schema revision."""
     try:
         revision = msgspec.json.decode(file.readline(LINE_BYTES_MAX), type=dict[str, str]).get("revision")
     except msgspec.DecodeError:
@@ -197,10 +199,12 @@ def _insert_rows(connection: Connection, source: Path) -> None:
 
 
 def _insert_all(connection: Connection, source: Path) -> None:
+    """Insert the rows of the file `source`, after checking its revision and that the tables are empty."""
     _check_empty(connection)
     with source.open("rb") as file:
         _check_revision(file)
         for table, rows in _batches(map(msgspec.json.decode, file)):
+            # `BulkStatement` fills in `{columns}` and `{rows}`.
             template = f"INSERT INTO {table.name} ({{columns}}) SELECT {{columns}} FROM {{rows}}"  # noqa: S608 - constants
             BulkStatement(template, table.columns).run(connection, rows)
 

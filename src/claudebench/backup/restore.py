@@ -113,11 +113,12 @@ async def restore(
                 if target.is_store_running():  # at its end, it would delete the socket of the new store
                     raise
             moved_to = _exchange(new_dir, target)
-            undo.pop_all()
+            undo.pop_all()  # success: keep the external rows and keys
     return RestoreResult(str(target.path), manifest.made_at, manifest.version, moved_to)
 
 
 def _check_unused(target: DataDir, *, force: bool) -> None:
+    """Raise if a server uses the target directory, or if it has files and `force` is False."""
     if holder := target.find_holder():
         raise DataDirInUse(
             f"server {holder.pid} uses {target.path}; stop it first: claudebench stop --data-dir {target.path}",
@@ -130,6 +131,7 @@ def _check_unused(target: DataDir, *, force: bool) -> None:
 
 
 def _check_manifest(manifest: BackupManifest, settings: Settings) -> None:
+    """Raise InvalidBackup unless the backup fits this version, and the configured kinds of store and database."""
     store = manifest.store
     if store.format < OLDEST_VERSION:
         raise InvalidBackup(TOO_OLD)
@@ -166,6 +168,7 @@ async def _check_engine(settings: Settings) -> None:
 
 
 def _check_parts(new_dir: Path) -> None:
+    """Raise InvalidBackup if the unpacked SQLite file, a token or the audit key is unusable."""
     # A part with a valid checksum may have been damaged before the backup.
     if (new_dir / RECORD_FILE).exists():
         check_sqlite(new_dir / RECORD_FILE)
@@ -236,7 +239,11 @@ async def _undo_keys(address: StoreAddress) -> None:
 
 
 async def _load_store(new_dir: Path, keys: Path | None) -> None:
-    """Start an embedded store on the new directory, restore `keys` if given, and flush everything to disk."""
+    """Run a temporary embedded store on the new directory, to check its data and prepare it for a server.
+
+    `keys` is a file of dumped keys to load first. Event deliveries are left paused, so that the restored server does
+    not repeat them unasked.
+    """
     with DataDir(new_dir) as data_dir:
         store = EmbeddedStore(data_dir, durability="always", engine=find_engine())
         try:
@@ -256,6 +263,7 @@ async def _load_store(new_dir: Path, keys: Path | None) -> None:
 
 
 def _engine_error_message(message: str, folder: Path) -> str:
+    """Shorten the error of a failed store start to its first sentence, without the temporary folder's path."""
     # Leave out advice about the folder, which is deleted after the error.
     reason = message.partition(" (full log:")[0].replace(f"{folder}/", "")
     reason = reason.partition(f"{folder}")[0].partition(". ")[0]
@@ -268,7 +276,7 @@ def _exchange(new_dir: Path, target: DataDir) -> str:
         new_dir.rename(target.path)
         sync_folder(target.path.parent)
         return ""
-    with target:
+    with target:  # takes the directory's lock, which creates the file `lock`
         was_empty = {path.name for path in target.path.iterdir()} <= {"lock"}
         _swap_directories(new_dir, target.path)
         sync_folder(target.path.parent)

@@ -76,6 +76,7 @@ async def save_snapshot(connection: Connection, data_dir: Path, folder: Path) ->
 
 
 async def _save_snapshot(connection: Connection, data_dir: Path, folder: Path) -> Path:
+    """Start a background save, wait for its end, and move the file to `folder`. The caller holds the lock."""
     snapshot = data_dir / ENGINE_SNAPSHOT_FILE
     before = await _wait_until_idle(connection)
     await connection.command("BGSAVE", "SCHEDULE")
@@ -111,7 +112,7 @@ async def _wait_until_idle(connection: Connection) -> dict[str, str]:
 
 
 async def has_record(connection: Connection) -> bool:
-    """Return whether this store ever had a record: its audit keys are registered in the store."""
+    """Return whether a server ever kept an SQL record for this store. Such a server registers its audit keys."""
     return bool(await connection.command("EXISTS", prefix(NO_WORKSPACE) + KEYS["auditkeys"].tail))
 
 
@@ -163,7 +164,7 @@ async def dump_keys(connection: Connection, folder: Path) -> tuple[Path, int]:
 
 
 async def _workspaces(connection: Connection) -> list[str]:
-    """Return the names of all workspaces, with `NO_WORKSPACE` first."""
+    """Return the names of all workspaces. `NO_WORKSPACE`, which holds the server-wide keys, comes first."""
     # A scan alone can miss a workspace whose Cluster slot is moving.
     names = {name.decode() for name in await connection.command("SMEMBERS", _WORKSPACES_KEY)}
     async for keys in scan(connection, "cb:{*}:*"):
@@ -212,6 +213,10 @@ async def delete_keys(connection: Connection) -> None:
 
 
 async def _restore_keys(connection: Connection, source: Path) -> int:
+    """Replace the store's ClaudeBench keys by those in `source`, pause event deliveries, and return the key count.
+
+    Until the last step, the schema version is `RESTORING`, so that no server starts on partial data.
+    """
     await connection.command("HSET", _FORMAT_KEY, "schema", RESTORING)
     await _delete_all_but_format_key(connection)
     count = 0
@@ -240,6 +245,7 @@ async def forget_writers(connection: Connection) -> None:
 
 
 async def _restore_key(connection: Connection, key: _DumpedKey) -> None:
+    """Write one dumped key, with its original expiry time if it had one."""
     arguments = (key.expires_ms, key.dumped, "REPLACE", "ABSTTL") if key.expires_ms > 0 else (0, key.dumped, "REPLACE")
     try:
         await connection.command("RESTORE", key.key, *arguments)

@@ -73,6 +73,11 @@ async def create_backup(
 
 
 def _missing_part_warnings(names: set[str], record: str, settings: Settings, *, is_recorded: bool) -> Iterator[str]:
+    """Yield a warning for each important part that a backup lacks.
+
+    `names` are the backup's files, and `record` is the result of `_copy_record`. `is_recorded` is whether a server ever
+    kept an SQL record for this store.
+    """
     if record == "none" and is_recorded and settings.database_url != DATABASE_NONE:
         yield (
             "the backup has NO RECORD and no audit, but this store had one. Repeat it with the server's "
@@ -103,6 +108,7 @@ async def _copy_record(settings: Settings, folder: Path) -> str:
 
 
 async def _copy_store(source: BackupSource, folder: Path) -> StoreCopy:
+    """Copy an embedded store as a snapshot, or an external one key by key. Return its entry for the manifest."""
     engine = await read_engine(source.connection)
     name = engine.name
     version = ".".join(map(str, engine.version))
@@ -121,6 +127,7 @@ async def read_engine(connection: Connection) -> StoreEngine:
 
 
 def _copy_key_files(settings: Settings, folder: Path) -> None:
+    """Copy the tokens, the audit key, the rule signatures and the engine's description, where they exist."""
     paths = {name: settings.data_dir / name for name in (TOKEN_FILE, HOOK_TOKEN_FILE, SIGNATURES, ENGINE_FILE)}
     for name, path in (paths | {AUDIT_KEY: settings.audit_key_path}).items():
         if path.exists():
