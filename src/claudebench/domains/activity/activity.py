@@ -36,8 +36,8 @@ class ActivityReader:
     def __init__(self, log: LogSummaries) -> None:
         self._log = log
         self._activities: dict[str, WorkspaceActivity] = {}  # least recently used first
-        self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._began_s: dict[str, float] = {}  # when the tasks began
+        self._read_tasks: dict[str, asyncio.Task[None]] = {}  # by workspace
+        self._began_s: dict[str, float] = {}  # by workspace: when its read task began
         self._read_lock = asyncio.Lock()  # reading many workspaces at once would delay commands
 
     async def read(self, workspaces: Iterable[str]) -> dict[str, WorkspaceActivity]:
@@ -82,30 +82,32 @@ class ActivityReader:
 
     def _start_reading(self, workspace: str, activity: WorkspaceActivity) -> asyncio.Task[None]:
         """Request a read of new events, and return the task that does it. A workspace has at most one such task."""
-        activity.is_wanted = True
-        task = self._tasks.get(workspace)
+        activity.needs_read = True
+        task = self._read_tasks.get(workspace)
         if not task or task.done():
             task = asyncio.create_task(self._read_new(workspace, activity))
-            self._tasks[workspace] = task
+            self._read_tasks[workspace] = task
             task.add_done_callback(partial(self._forget_task, workspace))
             self._began_s[workspace] = monotonic()
         return task
 
     async def _read_new(self, workspace: str, activity: WorkspaceActivity) -> None:
-        while activity.is_wanted:
+        """Add the log's new events to `activity`, page by page, until it has them all and no request wants more."""
+        while activity.needs_read:
             async with self._read_lock:
                 # Cleared before the read: a request that arrives during the read sets it again, and gets a newer one.
-                activity.is_wanted = False
+                activity.needs_read = False
                 began_s = monotonic()
                 summary = await self._log.read(workspace, activity.position, WINDOW_MS)
                 activity.add(summary)
                 if summary.has_more:
-                    activity.is_wanted = True
+                    activity.needs_read = True
                     await asyncio.sleep(monotonic() - began_s)  # leaves half of the time to commands
 
     def _forget_task(self, workspace: str, task: asyncio.Task[None]) -> None:
-        if self._tasks.get(workspace) is task:
-            del self._tasks[workspace], self._began_s[workspace]
+        """Remove a finished read task, unless a newer one has already replaced it."""
+        if self._read_tasks.get(workspace) is task:
+            del self._read_tasks[workspace], self._began_s[workspace]
         if not task.cancelled():
             task.exception()  # stops asyncio from logging an error; a request that still waits raises it
 
@@ -180,6 +182,7 @@ def _sum_if_known(values: model.Series) -> int | None:
 
 
 def _merge(counters: Iterable[Counter[int]]) -> Counter[int]:
+    """Add up histograms that map a duration to its number of occurrences."""
     total: Counter[int] = Counter()
     for counter in filter(None, counters):
         total.update(counter)

@@ -1,4 +1,4 @@
-"""Reads the event log in short: one line for each event, without most of its payload."""
+"""Reads an abridged event log: one line for each event, without most of its payload."""
 
 from __future__ import annotations
 
@@ -79,6 +79,7 @@ class LogSummaries:
 
 
 def _milliseconds(time: list[bytes]) -> int:
+    """Convert the reply of the Redis command TIME to Unix milliseconds."""
     seconds, microseconds = map(int, time)
     return seconds * 1000 + microseconds // 1000
 

@@ -37,7 +37,7 @@ DENIED = 8
 ASKED = 16
 SILENT = 32
 THINKING = 64
-CALLS = {"paths": WORKED | EDITED, "command": WORKED | RAN}
+CALL_BITS = {"paths": WORKED | EDITED, "command": WORKED | RAN}
 """The bits of a tool call, by the member of `hook.decided` that describes it."""
 State = Literal["working", "asking", "denied", "silent"]
 STATES: tuple[tuple[int, State], ...] = ((ASKED, "asking"), (DENIED, "denied"), (WORKED, "working"), (SILENT, "silent"))
@@ -47,7 +47,7 @@ PARTS: tuple[tuple[Literal["edits", "commands", "questions"], int], ...] = (
     ("commands", RAN),
     ("questions", ASKED),
 )
-CAUSED = {"hook.decided", "hook.tool_used", "hook.prompted", "task.claimed", "task.completed", "task.failed"}
+ACTOR_EVENT_TYPES = {"hook.decided", "hook.tool_used", "hook.prompted", "task.claimed", "task.completed", "task.failed"}
 """The event types that count as activity of their actor."""
 WINDOW_MS = INTERVALS * INTERVAL_MS
 SESSIONS_MAX = 200
@@ -56,24 +56,24 @@ SESSIONS_MAX = 200
 class SlotRing:
     """A ring buffer with one integer for each of the last `length` time slots."""
 
-    __slots__ = ("_newest", "_values")
+    __slots__ = ("_newest_slot", "_values")
 
     def __init__(self, length: int) -> None:
-        self._newest = 0
+        self._newest_slot = 0
         self._values = array("l", [0]) * length
 
     def move_to(self, slot: int, value: int = 0) -> None:
         """Advance the ring to `slot`, and fill the new slots with `value`."""
-        if slot > self._newest:
+        if slot > self._newest_slot:
             length = len(self._values)
-            for new_slot in range(max(self._newest, slot - length) + 1, slot + 1):
+            for new_slot in range(max(self._newest_slot, slot - length) + 1, slot + 1):
                 self._values[new_slot % length] = value
-            self._newest = slot
+            self._newest_slot = slot
 
     def add(self, slot: int, count: int) -> None:
         """Add to the number of a slot. Old slots are ignored."""
         self.move_to(slot)
-        if slot > self._newest - len(self._values):
+        if slot > self._newest_slot - len(self._values):
             self._values[slot % len(self._values)] += count
 
     def set_bits(self, slot: int, bits: int) -> None:
@@ -84,8 +84,8 @@ class SlotRing:
     def until(self, slot: int, value: int = 0) -> array[int]:
         """Return the values as if the ring had advanced to `slot` with the fill `value`, oldest first."""
         length = len(self._values)
-        begin = (self._newest + 1) % length
-        missing = array("l", [value]) * min(max(slot - self._newest, 0), length)
+        begin = (self._newest_slot + 1) % length
+        missing = array("l", [value]) * min(max(slot - self._newest_slot, 0), length)
         return (self._values[begin:] + self._values[:begin] + missing)[-length:]
 
 
@@ -97,6 +97,7 @@ class EventCounts:
         self._series = {name: SlotRing(INTERVALS * INTERVAL_SLOTS) for name in ("events", "pending", *SERIES, *KINDS)}
 
     def add(self, event: EventSummary) -> None:
+        """Count an event in its series. Also record a guard decision's duration, or a change of the pending tasks."""
         slot = event.at_ms // SLOT_MS
         for name in _series_of(event.type):
             self._series[name].add(slot, 1)
@@ -108,6 +109,7 @@ class EventCounts:
             self._series["pending"].add(slot, change)
 
     def _add_duration(self, interval: int, duration: int) -> None:
+        """Count a decision time, in microseconds, in an interval's histogram. Drop the oldest surplus histogram."""
         self._durations.setdefault(interval, Counter())[duration] += 1
         if len(self._durations) > INTERVALS + 1:
             oldest_interval = next(iter(self._durations))
@@ -129,7 +131,7 @@ class EventCounts:
 
 
 def find_p99(durations: Counter[int]) -> int | None:
-    """Return the 99th percentile; None if there are fewer than 100 values."""
+    """Return the 99th percentile of a histogram (duration -> count), or None if it has fewer than 100 values."""
     left = durations.total() * QUANTILE
     if durations.total() < SAMPLES_MIN:
         return None
@@ -155,7 +157,10 @@ def _round_up(value: int) -> int:
 
 
 def _pending_change(event: EventSummary) -> int:
-    """Return how an event changes the number of pending tasks: by 1, -1 or 0."""
+    """Return how an event changes the number of pending tasks: by 1, -1 or 0.
+
+    `event.values` holds a deleted task's status, or the holder of a completed, failed or cancelled task.
+    """
     if event.type in PENDING:
         return PENDING[event.type]
     if event.type == "task.deleted":
@@ -168,7 +173,7 @@ def _pending_change(event: EventSummary) -> int:
 
 def session_of(event: EventSummary) -> str:
     """Return the instance whose activity an event shows, or ''."""
-    if event.type in CAUSED or event.values == ["Interrupt"]:
+    if event.type in ACTOR_EVENT_TYPES or event.values == ["Interrupt"]:  # the latter: the user interrupted the agent
         return event.actor
     if event.values and event.type.startswith(("approval.", "instance.")):
         # The actor can be someone else, so use the instance id from the payload.
@@ -180,57 +185,65 @@ class SessionSlots:
     """One session's timeline: the activity bits and call counts of each slot in the last 30 minutes."""
 
     def __init__(self) -> None:
-        self._newest = 0
-        self._running = 0  # the bits from the last event until the next one, or THINKING
-        self._questions = 0
+        self._newest_slot = 0
+        self._ongoing_bits = 0  # what the session does until its next event: activity bits, or THINKING
+        self._open_questions = 0
         self._bits = SlotRing(SLOTS)
         self._counts = {bit: SlotRing(SLOTS) for bit in (WORKED, EDITED, RAN, ASKED)}
 
     def add(self, event: EventSummary) -> None:
-        """Add an event of the session. Events must be in log order."""
-        slot = max(event.at_ms // SLOT_MS, self._newest)
+        """Add an event of the session. Events must be in log order.
+
+        The slots since the previous event are filled with the activity that was going on. The event then determines
+        what goes on from now.
+        """
+        slot = max(event.at_ms // SLOT_MS, self._newest_slot)
         self._bits.move_to(slot, self._bits_until(slot))
-        self._newest = slot
+        self._newest_slot = slot
         match event.type, event.values:
             case "hook.decided", [decision, _, call]:
-                bits = CALLS.get(call, WORKED)
+                bits = CALL_BITS.get(call, WORKED)
                 is_denied = decision == "deny"
                 self._count(bits | DENIED if is_denied else bits)
-                self._running = THINKING if is_denied else bits
+                self._ongoing_bits = THINKING if is_denied else bits
             case "approval.requested", _:
                 self._count(ASKED)
-                self._questions += 1
+                self._open_questions += 1
             case "approval.answered" | "approval.closed", _:
-                self._questions = max(self._questions - 1, 0)
+                self._open_questions = max(self._open_questions - 1, 0)
             case "hook.received", _:  # the user has interrupted it
-                self._running = 0
+                self._ongoing_bits = 0
             case "instance.registered" | "instance.online" | "instance.offline" | "instance.unregistered", _:
-                self._running = SILENT if event.type == "instance.offline" else 0
-                self._questions = 0
+                self._ongoing_bits = SILENT if event.type == "instance.offline" else 0
+                self._open_questions = 0
             case _:
                 self._bits.set_bits(slot, WORKED)
-                self._running = WORKED if event.type == "task.claimed" else THINKING
+                self._ongoing_bits = WORKED if event.type == "task.claimed" else THINKING
 
     def _count(self, bits: int) -> None:
         """Set activity bits in the newest slot, and increment the counter of each of them."""
-        self._bits.set_bits(self._newest, bits)
+        self._bits.set_bits(self._newest_slot, bits)
         for bit, counts in self._counts.items():
             if bits & bit:
-                counts.add(self._newest, 1)
+                counts.add(self._newest_slot, 1)
 
     def _bits_until(self, slot: int) -> int:
-        """Return the activity bits for the time between the last event and `slot`."""
-        bits = self._running
+        """Return the activity bits for the time between the last event and `slot`.
+
+        A pause between calls (`THINKING`) counts as work if it lasts at most two minutes, and otherwise as idle time.
+        """
+        bits = self._ongoing_bits
         if bits == THINKING:
-            bits = WORKED if slot - self._newest <= THINKING_SLOTS else 0
-        return bits | (ASKED if self._questions else 0)
+            bits = WORKED if slot - self._newest_slot <= THINKING_SLOTS else 0
+        return bits | (ASKED if self._open_questions else 0)
 
     def calls(self, now_ms: int) -> int:
+        """Return the number of the session's tool calls in the last 30 minutes."""
         return sum(self._counts[WORKED].until(now_ms // SLOT_MS))
 
     def spans(self, now_ms: int, part: int = 0) -> list[ActivitySpan]:
         """Return what the session did until now; with `part`, only the slots in which this bit is set."""
-        now = max(now_ms // SLOT_MS, self._newest)
+        now = max(now_ms // SLOT_MS, self._newest_slot)
         spans: list[ActivitySpan] = []
         begin = now + 1 - SLOTS
         for bits, group in groupby(self._bits.until(now, self._bits_until(now))):
@@ -245,7 +258,7 @@ class SessionSlots:
         return spans
 
     def parts(self, now_ms: int) -> list[TimelinePart]:
-        """Return the edits, commands and questions."""
+        """Return a separate timeline and a count for each of the session's edits, commands and questions."""
         now = now_ms // SLOT_MS
         return [TimelinePart(name, self.spans(now_ms, bit), sum(self._counts[bit].until(now))) for name, bit in PARTS]
 
@@ -268,21 +281,21 @@ class WorkspaceActivity:
     """
 
     def __init__(self) -> None:
-        self.position = ""
-        self.now_ms = 0
+        self.position = ""  # the log position of the last event that was read
+        self.now_ms = 0  # the store's time at the last read
         self.known_from_ms = 0
         self.known_to_ms = 0
-        self.pending = 0
+        self.pending = 0  # the number of pending tasks at that time
         self.is_complete = False
         self.used_s = 0.0  # the monotonic time of the last request
-        self.is_wanted = False  # whether `ActivityReader` must read the log again
+        self.needs_read = False  # whether `ActivityReader` must read the log again
         self.counts = EventCounts()
         self.sessions: dict[str, SessionSlots] = {}
         self._series: dict[str, Series] = {}
         self._series_cache_key: tuple[str, bool, int] | None = None
 
     def add(self, summary: LogSummary) -> None:
-        """Add the events that follow those added before."""
+        """Add the next page of the log to the counts and timelines, and update the time range that they cover."""
         trimmed = parse_position(summary.trimmed)
         if not self.position:
             self.known_from_ms = summary.now_ms - WINDOW_MS
@@ -300,6 +313,7 @@ class WorkspaceActivity:
         self.is_complete = not summary.has_more
 
     def _add_to_session(self, event: EventSummary) -> None:
+        """Add an event to its session's timeline, if it has one. Evict the least recently active surplus session."""
         name = session_of(event)
         if not name:
             return

@@ -109,7 +109,11 @@ _decode_answer = msgspec.json.Decoder(_StoredAnswer).decode
 
 @dataclass(frozen=True, slots=True)
 class QuestionStore:
-    """The questions and remembered answers of all workspaces."""
+    """The questions and remembered answers of all workspaces.
+
+    A question is a tool call that waits for a user's approval. A remembered answer also covers later calls. A
+    `given_ms` parameter replaces the store's time in tests, and is '' in production.
+    """
 
     connection: Connection
 
@@ -120,10 +124,11 @@ class QuestionStore:
             LimitReached: 1,000 calls of the workspace wait, or 100 of a member.
         """
         hashes = coverage.call, coverage.session, coverage.always
+        # `change_with_number` supplies the number for a new question's id, such as q-7.
         position, *answer = await change_with_number(
             self.connection, "question", REQUEST, origin, _encode(call), *hashes, secrets.token_hex(16)
         )
-        return Change(position.decode(), _answer(*answer))
+        return Change(position.decode(), _parse_answer(*answer))
 
     async def take(self, origin: Origin, id_: str) -> model.Answer:
         """Return the answer to a question. If the caller's session asked it, the answer is used up.
@@ -131,7 +136,7 @@ class QuestionStore:
         Raises:
             NotFound: there is no such question.
         """
-        return _answer(*await self.connection.run(TAKE, origin.workspace, *origin.script_arguments, id_))
+        return _parse_answer(*await self.connection.run(TAKE, origin.workspace, *origin.script_arguments, id_))
 
     async def answer(self, origin: Origin, request: model.AnswerQuestion) -> Change[model.AnsweredQuestion]:
         """Answer an open question.
@@ -155,7 +160,7 @@ class QuestionStore:
             NotFound: the session of the actor has no such question.
         """
         position, *answer = await self.connection.change(CLOSE, origin, id_, reason)
-        return Change(position.decode(), _answer(*answer))
+        return Change(position.decode(), _parse_answer(*answer))
 
     async def revoke(self, origin: Origin, id_: str) -> Change[model.RevokedAnswer]:
         """Delete a remembered answer.
@@ -214,7 +219,7 @@ class QuestionStore:
         ]
 
 
-def _answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model.Answer:
+def _parse_answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model.Answer:
     return model.Answer(id_.decode(), cast("model.QuestionState", state.decode()), reason.decode(), age_ms)
 
 

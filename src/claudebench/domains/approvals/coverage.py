@@ -110,6 +110,7 @@ def _describe(call: ToolCall) -> str:
     lines = lines_of(call.params) if is_shell else None
     if lines:
         known = {*LINE_FIELDS, *FOLDER_FIELDS, *NOTE_FIELDS}
+        # Leave out the parameters that only repeat the command, its directory or its description.
         options = {name: value for name, value in params.items() if name not in known and [value] != lines}
         text = "\n".join(masked(line, language_of(call)) for line in lines)
         return f"{text} (with{_list_values(mask_json(options, 'unknown'))})" if options else text
@@ -137,5 +138,6 @@ def _escape_controls(text: str) -> str:
 
 
 def _shorten(text: str, language: Language | None = None) -> str:
+    """Return the start of a text for display, with secrets masked and control characters escaped."""
     shown = _escape_controls(mask_start(text, language))
     return shown if len(shown) <= COVERED_TEXT_MAX else f"{shown[:COVERED_TEXT_MAX]}..."

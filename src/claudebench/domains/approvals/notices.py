@@ -47,6 +47,7 @@ class DesktopNotices:
     _shown: set[tuple[str, str]] = field(default_factory=set)  # workspace and question id
 
     async def run(self) -> None:
+        """Check for due questions every two seconds, or less often while the server is idle, until cancelled."""
         await every(CHECK_EVERY_S, self.check, self.workspaces.connection.idle.sleep)
 
     async def check(self) -> None:

@@ -66,6 +66,7 @@ class LoadedApps:
         return [event for store in self.scripts for event in store.events]
 
     def stores(self, connection: Connection) -> dict[type, AppStore]:
+        """Create an instance of each app's store class."""
         return {store: _create_store(store, connection, scripts) for store, scripts in self.scripts.items()}
 
     def all_scripts(self) -> list[LuaScript]:
@@ -103,6 +104,7 @@ def load_apps(names: str, reserved: Collection[str], is_hook: Callable[[object],
 
 
 def _unique_exports(exports: Iterable[AppExport]) -> Iterator[AppExport]:
+    """Yield each exported object once, with the first source that has it."""
     seen = set()  # an entry point may name a module that `--app` names too
     for export in exports:
         if id(export.value) not in seen:
@@ -240,6 +242,7 @@ def _add_command(
 
 
 def _add_subscriber(apps: LoadedApps, subscriber: Subscriber) -> None:
+    """Add a subscriber and the stores that it uses to `apps`. A consumer group can have only one subscriber."""
     for other in apps.subscribers:
         if other.on.group == subscriber.on.group:
             raise SettingsError(
@@ -260,6 +263,10 @@ def _qualified_name(command: CommandSpec) -> str:
 
 
 def _check_name(name: str, source: str, reserved: Collection[str]) -> None:
+    """Raise SettingsError if a command's name is malformed, or collides with the built-in commands in `reserved`.
+
+    The domain is the name's first segment. With the prefix `x.`, an app may use any domain.
+    """
     short_name = name.removeprefix(APP_PREFIX)
     domain = short_name.partition(".")[0]
     if "." not in short_name or not APP_NAME.match(domain):
@@ -292,6 +299,7 @@ def _check_types(command: CommandSpec, source: str) -> None:
 
 
 def _add_store(apps: LoadedApps, store: type[AppStore], source: str) -> None:
+    """Load and check a store class's Lua scripts, and add them to `apps` once. An app can have only one store."""
     if store in apps.scripts:
         return
     for other in apps.scripts:

@@ -118,6 +118,7 @@ def _tokenize(name: str, code: str) -> Iterator[LuaToken]:
 
 
 def _check_header(source: LuaSource) -> None:
+    """Check a script's header comments, such as `-- uses clock` and `-- ARGV id`, against what apps may declare."""
     for field, allowed in (("uses", LIBRARY_PARTS), ("flags", ALLOWED_FLAGS), ("needs", ()), ("when", ())):
         if invalid := [value for value in source.header_words(field) if value not in allowed]:
             known = " ".join(allowed) or "nothing"
@@ -175,6 +176,7 @@ def _check_emit(name: str, tokens: list[LuaToken], index: int, scope: AppLuaScop
 
 
 def _check_parts(name: str, key: str, parts: list[list[LuaToken]]) -> None:
+    """Reject a key such as `k_note('a,b')`, whose arguments (`parts`) have a string with a comma or bracket."""
     # The script loader splits key parts at commas and brackets, also inside strings.
     strings = [token.text for part in parts for token in part if token.kind == "text"]
     if any(set("(),") & set(string) for string in strings):

@@ -40,7 +40,11 @@ class AppHandlerError(ValueError):
 
 
 def isolate_command(command: CommandSpec) -> CommandSpec:
-    """Return the command with a handler that checks results and errors."""
+    """Return the command with a handler that checks results and errors.
+
+    An invalid result or error, a `BaseException` such as SystemExit, and a handler's cancellation of its own task all
+    become `AppHandlerError`. A cancellation from outside passes through.
+    """
     decode = msgspec.json.Decoder(command.output).decode
     function = command.function
 
@@ -101,7 +105,7 @@ class _MonitoredCoroutine:
         self._coroutine = coroutine
         self._name = name
         self._task: asyncio.Task[Any] | None = None
-        self._own_cancels = 0
+        self._own_cancels = 0  # how many of the task's pending cancellations the coroutine requested itself
 
     def __await__(self) -> Generator[Any, Any, Any]:
         """Drive the coroutine as `await` would, one step at a time, and close it if it ignores cancellation."""
@@ -163,6 +167,7 @@ class _MonitoredCoroutine:
         return True
 
     def _close(self) -> None:
+        """Log that the coroutine ignores cancellation, and end it by force."""
         _log_ignored_cancel("an app handler ignored its cancellation", command=self._name)
         with suppress(Exception):  # it can ignore this, too
             self._coroutine.close()

@@ -56,6 +56,7 @@ def _template_files(folder: Traversable, parents: tuple[str, ...]) -> Iterator[t
 
 
 def _write(target: Path, name: str, parts: tuple[str, ...], text: str) -> Path:
+    """Write one template below `target`, with the app's name filled into its path (`parts`) and its text."""
     path = target.joinpath(*(name if part == PACKAGE else part for part in parts))
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(Template(text).substitute(name=name), encoding="utf-8")

@@ -107,12 +107,14 @@ class AppStore:
 
 
 def _reply_result(script: LuaScript, reply: Any) -> list[Any]:
+    """Check that a writing script's reply begins with a log position, and return the rest."""
     if not isinstance(reply, list) or not reply or not isinstance(reply[0], bytes):
         raise TypeError(f"{script.title} must return {{position, ...}}, not {reply!r:.100}")
     return reply[1:]
 
 
 async def _await_reply(reply: Awaitable[Any]) -> Any:
+    """Await a script's reply. Report a key of the wrong type as a bug instead of an unavailable store."""
     try:
         return await reply
     except Unavailable as error:
@@ -162,6 +164,7 @@ def _lua_scope(store: type[AppStore]) -> AppLuaScope:
 
 
 def _scripts_folder(module: str) -> Traversable:
+    """Return the `scripts` folder beside a module, which may be in a package or a single file."""
     package = sys.modules[module].__package__
     if package:
         return files(package) / "scripts"
@@ -169,6 +172,7 @@ def _scripts_folder(module: str) -> Traversable:
 
 
 def _lua_files(folder: Traversable) -> Iterator[tuple[str, str]]:
+    """Yield the name, without `.lua`, and the text of each script in a folder."""
     if not folder.is_dir():
         return
     for file in sorted(folder.iterdir(), key=lambda file: file.name):

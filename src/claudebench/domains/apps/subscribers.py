@@ -65,6 +65,10 @@ class Subscriber:
                 raise SettingsError(f"{self.source}: {self.qualified_name}: no event matches {pattern!r}{hint}")
 
     def create_subscription(self, stores: Mapping[type, Any], runner: Callable[[], CommandRunner]) -> Subscription:
+        """Return the subscription that delivers events to this function.
+
+        `stores` has the app stores by class. `runner` returns what executes the function's `context.call`.
+        """
         call = self.function
         if not inspect.iscoroutinefunction(call):
             call = ThreadedFunction(call, self.on.group).call
@@ -92,6 +96,7 @@ def _bind_handler(
 
 
 def _caller(event: Event, delivery: Delivery) -> Caller:
+    """Return the caller for a subscriber's commands. Its metadata names the event as their cause."""
     metadata = Metadata(correlation_id=event.correlation_id, causation_id=event.id, traceparent=event.traceparent)
     return Caller(delivery.workspace, metadata=metadata)
 
@@ -119,6 +124,7 @@ def read_subscriber(function: Callable[..., Any], source: str) -> Subscriber:
 
 
 def _check_dependency(location: str, name: str, type_: Any, *, is_async: bool) -> None:
+    """Raise SettingsError unless the server can fill the subscriber's parameter `name` from its type."""
     is_store = isinstance(type_, type) and issubclass(type_, AppStore)
     if type_ is not Delivery and type_ is not Context and not is_store:
         raise SettingsError(

@@ -58,7 +58,10 @@ _encode = msgspec.json.Encoder().encode
 
 
 class AuditService:
-    """Access to the audit. Both parameters are None on a server without a record."""
+    """The handlers' access to the audit. Both parameters are None on a server without an SQL record.
+
+    The projector is the background job that copies events from the log to SQL, including the audit rows.
+    """
 
     def __init__(self, writer: AuditWriter | None, projector: Projector | None) -> None:
         self._writer = writer
@@ -89,6 +92,7 @@ async def verify(request: model.AuditVerifyRequest, context: Context, audit: Aud
     """Check the audit for altered, deleted, inserted and moved rows, and return the findings."""
     writer = await audit.wait_for(context.workspace, request)
     after = AuditHead(request.after_seq, "", request.mac, "")
+    # The request's cursor has only a row's number and mac, which is all that the check needs to continue.
     result = await writer.verify(context.workspace, after, request.limit, request.timeout_ms)
     return model.AuditVerifyResult(
         intact=all(finding.kind == "unchecked" for finding in result.findings),
@@ -119,6 +123,7 @@ async def tail(request: model.AuditTailRequest, context: Context, audit: AuditSe
 
 
 def _limit_bytes(rows: list[AuditRow]) -> Iterator[AuditRow]:
+    """Yield the first rows that together fit into `PAGE_BYTES_MAX` of JSON."""
     size = 0
     for index, row in enumerate(rows):
         size += len(_encode(row))

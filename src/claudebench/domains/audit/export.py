@@ -91,6 +91,7 @@ def verify_file(path: Path, keys: AuditKeys, report_progress: Callable[[int, int
 
 
 def _read_json_lines(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
+    """Return an export's header, and an iterator that reads its rows while the file is open."""
     try:
         header = msgspec.json.decode(file.readline(), type=ExportHeader)
     except msgspec.DecodeError as error:
@@ -107,6 +108,7 @@ def _read_json_lines(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
 
 
 def _read_csv(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
+    """Return a header made from the first row's workspace, and an iterator that reads and validates all rows."""
     csv.field_size_limit(CSV_FIELD_MAX)
     workspace = next(csv.DictReader(file), {}).get("workspace") or ""
     file.seek(0)

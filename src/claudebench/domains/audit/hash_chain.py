@@ -98,6 +98,8 @@ EMPTY_CHAIN = AuditChainState()
 
 
 class _OutcomeFields(msgspec.Struct):
+    """The payload fields that can fill an audit row's `outcome`."""
+
     outcome: Any = None
     decision: Any = None
 
@@ -166,6 +168,7 @@ def make_checkpoint(secret: bytes, workspace: str, row: AuditRow) -> AuditRow:
 
 
 def _compute_mac(secret: bytes, workspace: str, previous_mac: str, seq: int, fields: Sequence[str]) -> str:
+    """Sign a row's number and fields together with the previous row's mac, which links the chain."""
     mac = _keyed_hmac(secret).copy()
     mac.update(_encode(("claudebench.audit.1", workspace, previous_mac, seq, *fields)))
     return mac.hexdigest()
@@ -178,7 +181,7 @@ def _keyed_hmac(secret: bytes) -> hmac.HMAC:
 
 
 def _read_caller(meta: bytes) -> tuple[str, tuple[str, ...]]:
-    """Return the role, and member, machine and address if the event has any of them."""
+    """Return `(role, (member, machine, address))` from an event's metadata. The tuple is empty if all three are."""
     if not _names_caller(meta):
         return "", ()
     try:
@@ -228,6 +231,7 @@ def encode_detail(payload: bytes, type_: str = "") -> str:
 
 
 def _digest(payload: bytes) -> dict[str, Any]:
+    """Return the size and hash that identify a payload which is not stored in full."""
     return {"bytes": len(payload), "sha256": sha256(payload).hexdigest()}
 
 

@@ -85,6 +85,7 @@ def load_or_create_keys(path: Path) -> AuditKeys:
 
 
 def _parse_keys(path: Path, lines: list[tuple[int, str]]) -> AuditKeys:
+    """Parse a key file's non-empty lines, each with its line number. Lines beyond `KEYS_MAX` are ignored."""
     keys: dict[str, bytes] = {}
     lost: set[str] = set()
     for number, line in lines[:KEYS_MAX]:

@@ -74,13 +74,13 @@ class AuditChainVerifier:
     last: int = 0  # the highest row number so far
     _previous_macs: tuple[str, ...] = ()  # the macs that the next row may follow; none after a gap
     _shift: int = 0
-    _last_valid: AuditHead = EMPTY_HEAD
+    _last_valid: AuditHead = EMPTY_HEAD  # the last row with a valid mac, under the number that was signed
     _findings: list[AuditFinding] = field(default_factory=list)
     _suspects: list[_SuspectRow] = field(default_factory=list)
-    _suspect_count: int = 0
-    _head_row: AuditRow | None = None
-    _key: str = ""
-    _retired_keys: set[str] = field(default_factory=set)
+    _suspect_count: int = 0  # includes the suspects beyond SUSPECTS_MAX, which are not kept
+    _head_row: AuditRow | None = None  # the row that has the head's number
+    _previous_key: str = ""
+    _retired_keys: set[str] = field(default_factory=set)  # keys that another key has since replaced
 
     def __post_init__(self) -> None:
         self._previous_macs = (self.after.mac,)
@@ -99,13 +99,13 @@ class AuditChainVerifier:
         if row.action == CHECKPOINT and row.seq > self.last and self._accept_checkpoint(row):
             return
         if row.seq > self.last + 1:
-            self._add("dropped", self.last + 1, row.seq - 1, "rows are missing")
+            self._add_finding("dropped", self.last + 1, row.seq - 1, "rows are missing")
             self._previous_macs = ()
         elif row.seq <= self.last:
-            self._add("inserted", row.seq, row.seq, f"the number {row.seq} is repeated or out of order")
-        if self._key not in {"", row.key}:
-            self._retired_keys.add(self._key)
-        self._key = row.key
+            self._add_finding("inserted", row.seq, row.seq, f"the number {row.seq} is repeated or out of order")
+        if self._previous_key not in {"", row.key}:
+            self._retired_keys.add(self._previous_key)
+        self._previous_key = row.key
         secret = self.keys.secrets.get(row.key)
         if secret is None:
             self._add_unknown_key(row)
@@ -125,7 +125,7 @@ class AuditChainVerifier:
         self.last = row.seq
         self._previous_macs = (row.mac,)
         self._last_valid = head_of(row)
-        self._key = row.key
+        self._previous_key = row.key
         return True
 
     def _check_mac(self, secret: bytes, row: AuditRow) -> tuple[str, ...]:
@@ -154,7 +154,7 @@ class AuditChainVerifier:
         first_invalid = signed_seq + self._shift
         if signed_seq != expected_seq and self._is_valid_at(secret, row, signed_seq, [self._last_valid.mac]):
             self._forget_suspects(first_invalid, row.seq)
-            self._add("inserted", first_invalid, row.seq - 1, "these rows were never part of the chain")
+            self._add_finding("inserted", first_invalid, row.seq - 1, "these rows were never part of the chain")
             self._accept_renumbered(row, signed_seq)
             return True
 
@@ -164,7 +164,7 @@ class AuditChainVerifier:
             if self._is_valid_at(secret, row, signed_seq, self._previous_macs):
                 self._forget_suspects(first_invalid, row.seq)
                 message = f"{deleted} row(s) were deleted after this one, and the rest renumbered"
-                self._add("dropped", row.seq - 1, row.seq - 1, message)
+                self._add_finding("dropped", row.seq - 1, row.seq - 1, message)
                 self._accept_renumbered(row, signed_seq)
                 return True
         return False
@@ -185,13 +185,16 @@ class AuditChainVerifier:
         self._suspects = remaining
 
     def _add_unknown_key(self, row: AuditRow) -> None:
+        """Report a row whose key is unavailable: as `unchecked` if the key was in use then and is declared lost."""
         if row.key not in self.keys.lost:
             source = self.keys.source or "the key file"
-            self._add("key", row.seq, row.seq, f"signed with the key {row.key[:16]}, which is not in {source}")
+            self._add_finding("key", row.seq, row.seq, f"signed with the key {row.key[:16]}, which is not in {source}")
         elif self._is_retired_key(row):
-            self._add("key", row.seq, row.seq, f"names the lost key {row.key}, which was not in use at this row")
+            self._add_finding(
+                "key", row.seq, row.seq, f"names the lost key {row.key}, which was not in use at this row"
+            )
         else:
-            self._add("unchecked", row.seq, row.seq, f"cannot be checked: signed with the lost key {row.key}")
+            self._add_finding("unchecked", row.seq, row.seq, f"cannot be checked: signed with the lost key {row.key}")
 
     def _is_retired_key(self, row: AuditRow) -> bool:
         """Return whether the lost key of a row was no longer, or not yet, in use when the row was written.
@@ -201,7 +204,7 @@ class AuditChainVerifier:
         expected = key_at(self.key_ranges, row.seq)
         return expected != row.key if expected else row.key in self._retired_keys
 
-    def _add(self, kind: FindingKind, first: int, to: int, message: str) -> None:
+    def _add_finding(self, kind: FindingKind, first: int, to: int, message: str) -> None:
         """Add a finding, or extend the last one if it is the same problem in the previous row."""
         last = self._findings[-1] if self._findings else None
         if last and (last.kind, last.message) == (kind, message) and last.to + 1 == first:

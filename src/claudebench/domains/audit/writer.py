@@ -3,6 +3,9 @@
 The head moves only from its expected value, and only past rows that this server has written or verified. If the table
 was manipulated, the head therefore stays at the last intact row. An alarm is raised, and `verify` reports the problem,
 until the operator accepts the chain.
+
+Each workspace's rows form a hash chain in SQL. Its head is a copy of the newest row's number (`seq`) and signature
+(`mac`), which the store (Redis) keeps as independent evidence.
 """
 
 from __future__ import annotations
@@ -113,14 +116,14 @@ class AuditWriter:
     keys: AuditKeys
     alarms: dict[str, str] = field(default_factory=dict)
     # By workspace: the newest row before and after the rows that this server has written since it saved the head.
-    _written: dict[str, tuple[AuditHead, AuditHead]] = field(default_factory=dict)
+    _written_ranges: dict[str, tuple[AuditHead, AuditHead]] = field(default_factory=dict)
     _chain_states: dict[str, AuditChainState] = field(default_factory=dict)
 
     def is_intact(self) -> bool:
         return not self.alarms
 
     async def check_keys(self) -> None:
-        """Check that the key file contains every key that has signed rows of this store.
+        """Check that the key file has every key that has signed rows of this store, and register the current key.
 
         Raises:
             SettingsError: a key is missing.
@@ -148,25 +151,27 @@ class AuditWriter:
     def add_written(self, workspace: str, before: AuditHead, after: AuditHead) -> None:
         """Remember the result of `append_rows`, so that `save_head` need not verify these rows."""
         if after != before:
-            first, last = self._written.get(workspace, (before, before))
+            first, last = self._written_ranges.get(workspace, (before, before))
             if last != before:  # the new rows do not continue the remembered range
                 first = before
-            self._written[workspace] = (first, after)
+            self._written_ranges[workspace] = (first, after)
 
     async def save_head(self, workspace: str) -> None:
         """Move the head to the newest committed row, after verifying rows that another process wrote.
 
+        Moving the head clears the workspace's alarm. Invalid rows raise it.
+
         Raises:
             Unavailable: the store or the database does not answer; the next call moves the head.
         """
-        before, after = self._written.pop(workspace, (EMPTY_HEAD, EMPTY_HEAD))
+        before, after = self._written_ranges.pop(workspace, (EMPTY_HEAD, EMPTY_HEAD))
         if after.seq and await self._advance_head(workspace, before, after) == after:
             self.alarms.pop(workspace, None)
             return
         await self._catch_up(workspace)
 
     async def _catch_up(self, workspace: str) -> None:
-        """Verify the rows after the head, and move the head to the end if they are valid."""
+        """Verify the rows after the head. Move the head and clear the alarm if they are valid, or else raise it."""
         head = await self.head(workspace) or EMPTY_HEAD
         findings, end = await self._check_tail(workspace, head)
         if end.seq < head.seq and parse_position(end.id) <= parse_position(head.id):
@@ -193,6 +198,7 @@ class AuditWriter:
         return verifier.findings(whole=False), end
 
     def _raise_alarm(self, workspace: str, finding: AuditFinding) -> None:
+        """Mark a workspace's chain as broken, and log the finding unless it is the same as last time."""
         alarm = f"row {finding.seq}: {finding.kind}: {finding.message}"
         if self.alarms.get(workspace) != alarm:
             log.critical(
@@ -204,6 +210,7 @@ class AuditWriter:
         return (await self.chain_state(workspace)).head
 
     async def chain_state(self, workspace: str) -> AuditChainState:
+        """Read a chain's head and key ranges from the store, and cache them for `known_chain`."""
         return await self._update_head(workspace, "read", EMPTY_HEAD, EMPTY_HEAD, 0)
 
     async def check_head(self, workspace: str) -> list[AuditFinding]:
@@ -216,9 +223,10 @@ class AuditWriter:
         return (await self.verify(workspace, after, HEAD_CHECK_ROWS_MAX, 0)).findings
 
     async def accept(self, workspace: str) -> AuditHead:
-        """Make the newest row the head despite any findings, and return it."""
+        """Make the newest row the head despite any findings, clear the alarm, and return the new head."""
         end = await self.database.read(partial(read_newest, workspace=workspace))
         key_ranges = (await self.chain_state(workspace)).key_ranges
+        # If the newest row has another key than the store expects, a new key range begins there.
         key_since = end.seq if key_at(key_ranges, end.seq) != end.key else 0
         await self._update_head(workspace, "accept", EMPTY_HEAD, end, key_since)
         self.alarms.pop(workspace, None)
@@ -230,6 +238,7 @@ class AuditWriter:
         return (await self._update_head(workspace, "advance", before, after, key_since)).head
 
     async def _first_row_signed_with(self, workspace: str, before: AuditHead, key: str) -> int:
+        """Return the number of the first row after `before` that was signed with `key`, or 0."""
         conditions = AUDIT.c.workspace == workspace, AUDIT.c.seq > before.seq, AUDIT.c.key == key
         query = select(func.min(AUDIT.c.seq)).where(*conditions)
         return await self.database.read(lambda sql: sql.scalar(query) or 0)
@@ -237,7 +246,11 @@ class AuditWriter:
     async def _update_head(
         self, workspace: str, mode: str, before: AuditHead, after: AuditHead, key_since: int
     ) -> AuditChainState:
-        """Run `head.lua` in the mode `read`, `advance` or `accept`, and cache the chain state that it returns."""
+        """Run `head.lua` in the mode `read`, `advance` or `accept`, and cache the chain state that it returns.
+
+        `advance` moves the head to `after` only from `before`, and `accept` from any value. `key_since` is the first
+        row signed with `after.key` if the key has changed, or else 0.
+        """
         arguments = (mode, str(before.seq), before.mac, after.seq, after.id, after.mac, after.key, str(key_since))
         chain = _parse_chain_state(await self.store.run(HEAD, workspace, *arguments))
         self._chain_states[workspace] = chain
@@ -316,6 +329,8 @@ class AuditWriter:
         return rows[0] if rows else None
 
     async def _feed(self, verifier: AuditChainVerifier, workspace: str, after: int, upto: int) -> None:
+        """Pass the rows after the number `after`, up to and including `upto`, to the verifier in batches."""
+
         def feed(sql: Sql) -> int:  # runs in the thread of the database, because computing the macs takes time
             rows = read_rows(sql, workspace, after, ROWS_PER_READ, upto)
             verifier.feed(rows)
@@ -334,6 +349,7 @@ def _is_upto(row: AuditRow, upto: StreamId) -> bool:
 
 
 def _parse_chain_state(reply: list[bytes]) -> AuditChainState:
+    """Parse the hash that `head.lua` returns. A field `from:N` names the key that signed the rows from N on."""
     texts = [text.decode() for text in reply]
     fields = dict(zip(texts[::2], texts[1::2], strict=True))
     if "seq" not in fields:

@@ -58,7 +58,10 @@ _pack = msgspec.msgpack.encode
 
 
 class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
-    """The caller that created a batch. All items run with its rights, while its member has this `token_hash`."""
+    """The caller that created a batch. All items run with its rights.
+
+    `token_hash` identifies the member's token at that time. Once the token is revoked, the remaining items fail.
+    """
 
     address: str
     metadata: Metadata
@@ -66,7 +69,10 @@ class BatchCaller(msgspec.Struct, rename="camel", omit_defaults=True):
     token_hash: str = ""
 
     def for_item(self, workspace: str, batch_id: str, idempotency_key: str) -> Caller:
-        """Return the caller of an item: the instance `batch:ID`. Using the creator's id would keep it alive."""
+        """Return the caller for one item: the instance `batch:ID`, with the creator's rights and rate limits.
+
+        It does not use the creator's instance id, because each item would then count as the creator's heartbeat.
+        """
         instance_id = f"batch:{batch_id.replace('/', ':')}"  # a slash would name a member
         metadata = msgspec.structs.replace(self.metadata, instance_id=instance_id, idempotency_key=idempotency_key)
         creator = Caller(workspace, self.identity, self.metadata, "jsonrpc", self.address)
@@ -148,7 +154,7 @@ class BatchStore:
         """
         texts = [_encode(item).decode() for item in new.items]
         stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity, token_hash)
-        digest = sha256("\n".join(texts).encode()).hexdigest()[:32]
+        digest = sha256("\n".join(texts).encode()).hexdigest()[:32]  # tells a repeated call from other items
         position = await self.connection.change(
             ADD,
             origin,
@@ -205,6 +211,7 @@ class BatchStore:
 
 
 def _read_batch(fields: list[Any]) -> StoredBatch:
+    """Parse a batch as the Lua scripts return it: five texts, then five numbers that may be missing."""
     id_, state, method, caller, processor = fields[:5]
     total, done, failed, created_ms, ended_ms = (int(number or 0) for number in fields[5:])
     return StoredBatch(
@@ -231,6 +238,7 @@ class BatchRunner:
     tracer: Tracer = NO_TRACER
     members: Members | None = None
     dispatcher: Dispatcher = field(init=False)
+    # By workspace, batch id and processor name.
     _processors: dict[tuple[str, str, str], asyncio.Task[None]] = field(default_factory=dict)
 
     def join(self, workspace: str, batch_id: str, processor: str = "") -> asyncio.Task[None] | None:
@@ -266,7 +274,7 @@ class BatchRunner:
     async def _process(self, workspace: str, batch_id: str, processor: str) -> None:
         """Claim and run items until the batch ends. Each claim also stores the results of the previous one."""
         token = ""
-        failures = list[ItemFailure]()
+        failures = list[ItemFailure]()  # the results of the claim `token`, until they are stored
         backoff = ExponentialBackoff(0.05, 1.0)
         while True:
             try:
@@ -292,11 +300,14 @@ class BatchRunner:
     async def _run_claim(
         self, workspace: str, batch_id: str, batch: StoredBatch, claim: Claim
     ) -> tuple[str, list[ItemFailure]]:
-        """Run claimed items. Return the claim's token and the failures; '' and none if the claim was taken over."""
+        """Run claimed items, and keep renewing the claim. Return its token and the failures.
+
+        If another processor has taken the claim over, or the batch has ended, cancel the items and return `("", [])`.
+        """
         tasks = list[asyncio.Task[ItemFailure | None]]()
         turn = None
         for index, item in enumerate(claim.items, claim.first):
-            turn = BatchTurn(turn)
+            turn = BatchTurn(turn)  # the items run concurrently, but start in order
             key = f"batch:{batch_id}:{batch.created_ms}:{index}"
             caller = replace(batch.caller.for_item(workspace, batch_id, key), turn=turn)
             tasks.append(asyncio.create_task(self._run_item(batch, index, item, caller)))
@@ -314,7 +325,10 @@ class BatchRunner:
                 task.cancel()
 
     async def _run_item(self, batch: StoredBatch, index: int, item: bytes, caller: Caller) -> ItemFailure | None:
-        """Run the method once. A call that was refused for a time is repeated with the same idempotency key."""
+        """Call the batch's method with one item. Return the failure, or None on success.
+
+        After a temporary error, such as a rate limit, the call is repeated with the same idempotency key.
+        """
         backoff = ExponentialBackoff(0.1, 5.0)
         member = caller.identity.member
         while True:
@@ -333,13 +347,13 @@ class BatchRunner:
                 return None
             finally:
                 if caller.turn:
-                    caller.turn.end()
+                    caller.turn.end()  # lets the next item start, even if this one was refused
             caller = replace(caller, turn=None)
             await asyncio.sleep(delay_s)
 
 
 def _retry_delay_s(error: ClaudeBenchError, backoff: ExponentialBackoff) -> float | None:
-    """Return when to repeat a call, or None if its error is final."""
+    """Count a failure in `backoff`, and return the delay before the next attempt, or None if the error is final."""
     delay_s = backoff.next_s()
     retry_after_ms = error.data.get("retryAfterMs")
     if isinstance(retry_after_ms, int | float):

@@ -43,7 +43,7 @@ from claudebench.domains.coordination.batch_runner import (
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Unauthorized
 
 ITEMS_MAX = 10_000
-SHORT_S = 0.1  # a batch that ends in this time needs no listener, for which the server would read every event
+DIRECT_WAIT_S = 0.1  # a batch that ends this soon needs no listener, for which the server would read every event
 ENDS = compile_filter(frozenset({"batch.completed", "batch.cancelled"}))
 BatchId = Annotated[
     str,
@@ -179,10 +179,11 @@ async def process(
         batch = await read()
         wait_s = request.timeout_ms / 1000
         processing = runner.join(workspace, batch_id, processor) if batch.is_running else None
-        if processing and wait_s >= SHORT_S:
-            await context.wait(processing, SHORT_S)
+        # First wait briefly for this server's processor. Only then listen for the batch's final event.
+        if processing and wait_s >= DIRECT_WAIT_S:
+            await context.wait(processing, DIRECT_WAIT_S)
             batch = await read()
-            wait_s = wait_s - SHORT_S
+            wait_s = wait_s - DIRECT_WAIT_S
         if batch.is_running:
             ended = AwaitedState(batch_id, ENDS, read, lambda batch: not batch.is_running)
             batch = await waits.wait(context, ended, wait_s)
@@ -190,7 +191,7 @@ async def process(
 
 
 def _check_method(method: str | None, context: Context, runner: BatchRunner) -> str:
-    """Return the method if the caller may run it in a batch, or '' if there is none."""
+    """Return the method, or '' if there is none. Raise if the caller may not run it in a batch."""
     if not method:
         return ""
     command = runner.dispatcher.registry.find(method, "jsonrpc").command

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create the domain's services. Locks, votes and shared state use etcd if configured, and else the store."""
     lock_table: locks.LockTable = locks.StoreLocks(server.connection)
     vote_box: votes.VoteTable = votes.StoreVotes(server.connection)
     shared_state: state.SharedState = state.StoreState(server.connection)
@@ -44,6 +45,7 @@ def _services(server: Services) -> Iterable[object]:
 
 
 def _background(server: Services) -> Mapping[str, Loop]:
+    """Give the batch runner its dispatcher, and return the domain's background loops by name."""
     server[BatchRunner].dispatcher = server[Dispatcher]  # which needs all services, so it is created after them
     loops: dict[str, Loop] = {"batches": server[BatchRunner].run}
     if server.settings.uses_etcd:

@@ -29,13 +29,23 @@ FREE = LockDocument(holder="", term=0, leaseMs=0, untilMs=0)
 
 @dataclass(frozen=True, slots=True)
 class EtcdLocks:
-    """A `LockTable` in etcd. A new holder's term is the revision of the change that gave it the lock."""
+    """A `LockTable` in etcd. A new holder's term is the revision of the change that gave it the lock.
+
+    The term is the lock's fencing token. `documents.change` applies a function `decide` atomically. That function
+    returns the new document (None deletes it), the events to append, and the reply.
+    """
 
     documents: Documents
 
     async def acquire(
         self, origin: Origin, name: str, term: int | None, lease_ms: int, *, is_next: bool = True
     ) -> Change[LockOwner]:
+        """Take a free or expired lock for `origin.actor`, or renew its lease. Return the holder after that.
+
+        `is_next` is False if others wait ahead of the actor, which can then only renew. With `term`, raise Stale unless
+        the actor holds the lock under that term.
+        """
+
         def decide(stored: LockDocument | None, revision: int, now_ms: int) -> Decision:
             """Return the new document, its events, and the fields of the `LockOwner`."""
             actor = origin.actor
@@ -62,6 +72,8 @@ class EtcdLocks:
         return Change(position, LockOwner(*owner))
 
     async def release(self, origin: Origin, name: str, term: int | None) -> Change[int]:
+        """Free a lock and return its term. Raise Stale if `origin.actor` does not hold it."""
+
         def decide(stored: LockDocument | None, _revision: int, _now_ms: int) -> Decision:
             lock = _check_holder(origin.actor, term, stored)
             event = ("lock.released", name, {"name": name, "holder": origin.actor, "term": lock["term"]})
@@ -71,6 +83,7 @@ class EtcdLocks:
         return Change(position, released_term)
 
     async def list(self, workspace: str, given_ms: str) -> LockList:
+        """Return the locks whose lease has not ended. `given_ms` replaces the current time in tests."""
         stored = await self.documents.list(workspace, "lock/")
         now_ms = await self.documents.now_ms(workspace, given_ms)
         locks = [

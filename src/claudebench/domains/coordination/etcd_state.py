@@ -34,11 +34,16 @@ NO_VALUE = StateDocument(version=0, json="", siblings=0)
 
 @dataclass(frozen=True, slots=True)
 class EtcdState:
-    """A `SharedState` in etcd."""
+    """A `SharedState` in etcd.
+
+    `documents.change` applies a function `decide` atomically. That function returns the new document (None deletes it),
+    the events to append, and the reply.
+    """
 
     documents: Documents
 
     async def read(self, workspace: str, given_ms: str, key: str) -> StoredState:
+        """Return a key's content, with version 0 if it has none. `given_ms` replaces the current time in tests."""
         value = await self.documents.read(workspace, f"state/{key}") or NO_VALUE
         now_ms = await self.documents.now_ms(workspace, given_ms)
         return decode_state(now_ms, value["version"], value["json"].encode(), value["siblings"])
@@ -46,6 +51,11 @@ class EtcdState:
     async def write(
         self, origin: Origin, key: str, version: int, content: msgspec.Raw | list[SiteValue]
     ) -> Change[int]:
+        """Replace a key's content if it still has `version`, and return the new version.
+
+        The content is plain JSON, or a list of siblings: values that sites wrote independently. Plain JSON cannot
+        replace such a list.
+        """
         text = msgspec.json.encode(content).decode()
         siblings = len(content) if isinstance(content, list) else 0
 
@@ -62,6 +72,8 @@ class EtcdState:
         return Change(position, new_version)
 
     async def delete(self, origin: Origin, key: str, version: int) -> str:
+        """Delete a key if it still has `version`, and return the log position of the event."""
+
         def decide(stored: StateDocument | None, _revision: int, _now_ms: int) -> Decision:
             _check_version(version, stored)
             return None, [("state.deleted", key, StateDeleted(key, version))], None
@@ -70,6 +82,7 @@ class EtcdState:
         return position
 
     async def list(self, workspace: str, after: str, limit: int) -> list[StateKey]:
+        """Return keys and their versions from the summaries that `write` stores, without reading the values."""
         summaries = await self.documents.summaries("state", workspace, after=after, limit=limit)
         return [StateKey(key, version) for _, key, version in summaries]
 

@@ -3,6 +3,9 @@
 A vote is one document, whose `votes` has the voters of each value. While it is open it has a summary, by which every
 server finds its deadline. It counts as expired only when etcd has committed that, because a vote that was cast in time
 can still be on its way there.
+
+A `decision` parameter is the vote's name, such as `release-1.4`. The type `Decision` is unrelated: it is the result of
+one atomic change, `(new document, events, reply)`.
 """
 
 from __future__ import annotations
@@ -57,6 +60,10 @@ class EtcdVotes:
     async def vote(
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
+        """Vote for `value` as `origin.actor`, and return the vote's state.
+
+        The first call opens the vote for `deadline_ms`. Its voters are `electorate`, or else the live workers.
+        """
         voter = origin.actor
         voters = sorted(set(electorate))
         if not voters and not await self.documents.read(origin.workspace, f"vote/{decision}"):
@@ -81,6 +88,7 @@ class EtcdVotes:
         return Change(position, VoteResult(**state_fields(*tally), voted=voted))
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
+        """Return a vote with its counts. If it is overdue, first store that it has expired."""
         vote = await self.documents.read(workspace, f"vote/{decision}")
         now_ms = await self.documents.now_ms(workspace, given_ms)
         if vote and _is_overdue(vote, now_ms):
@@ -96,6 +104,7 @@ class EtcdVotes:
         )
 
     async def list_open(self, workspace: str, given_ms: str) -> VoteList:
+        """Return the open votes, those that expire soonest first."""
         summaries = await self.documents.summaries("vote", workspace)
         now_ms = await self.documents.now_ms(workspace, given_ms)
         votes = [
@@ -116,6 +125,7 @@ class EtcdVotes:
                 await self._change(Origin(workspace, given_ms=given_ms), decision, partial(_expire, decision))
 
     async def _change(self, origin: Origin, decision: str, decide: Decide) -> tuple[Any, str]:
+        """Apply `decide` to a vote's document atomically. Return its reply and the last event's log position."""
         return await self.documents.change(origin, f"vote/{decision}", decide, keep_s=KEPT_S, summarise=_summarise)
 
 
@@ -172,7 +182,7 @@ def _vote_count(vote: VoteDocument) -> int:
 
 
 def _tally(vote: VoteDocument) -> tuple[str, int, int, str]:
-    """Return the arguments of `state_fields`."""
+    """Return the state, the numbers of votes and voters, and the winning value, as `state_fields` takes them."""
     return vote["state"], _vote_count(vote), vote["voters"], vote["value"]
 
 

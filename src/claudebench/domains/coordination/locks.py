@@ -154,6 +154,7 @@ class StoreLocks:
     async def acquire(
         self, origin: Origin, name: str, term: int | None, lease_ms: int, *, is_next: bool = True
     ) -> Change[LockOwner]:
+        """Take or renew a lock, and return its holder. Unless the actor `is_next` in line, it can only renew."""
         position, holder, *rest = await self.connection.change(
             ACQUIRE, origin, name, term or "", lease_ms, int(is_next)
         )
@@ -173,7 +174,7 @@ class StoreLocks:
 class _PlaceInLine:
     """The place of an instance in the line of a lock: its waiting calls, usually one, and the timer that ends it."""
 
-    calls: set[asyncio.Future[None]] = field(default_factory=set)
+    calls: set[asyncio.Future[None]] = field(default_factory=set)  # each resolves when it is the instance's turn
     end: asyncio.TimerHandle | None = None
 
 
@@ -190,7 +191,10 @@ class LockQueues:
 
     @asynccontextmanager
     async def wait(self, context: Context, lock: str, instance: str, end_s: float) -> AsyncIterator[bool]:
-        """Wait until the instance is the first one. Yield False if the time or the connection of the call ended before.
+        """Wait until the instance is first in line for a lock, and hold that place during the block.
+
+        Yield False if the monotonic time `end_s` passed, or the caller disconnected, before that. After a timeout the
+        instance keeps its place for `PLACE_KEPT_S`, so that it can continue to wait with another call.
 
         Raises:
             LimitReached: 1,000 instances wait for the lock.
@@ -228,7 +232,7 @@ class LockQueues:
 
 
 def _begin_first_turn(queue: dict[str, _PlaceInLine]) -> None:
-    """Let the first instance try, with all its calls: each of them returns when the instance has the lock."""
+    """Wake all calls of the first instance in line that has waiting calls, so that they try to take the lock."""
     first = next((place.calls for place in queue.values() if place.calls), ())
     for turn in first:
         if not turn.done():
@@ -247,6 +251,7 @@ async def acquire(
     change = await acquire_lock(is_next=queues.is_empty(context.workspace, request.name))
     if change.result.holder != instance and request.timeout_ms:
         async with queues.wait(context, request.name, instance, end_s) as is_next:
+            # Try again after each release, and when the holder's lease ends.
             lock = AwaitedState(
                 request.name,
                 RELEASES,

@@ -1,7 +1,7 @@
-"""Values that several sites have written, and how they become one again.
+"""Values that several sites have written, and how they are merged. A site is an installation with its own store.
 
-A vector clock has the number of the last write of each site, which only grows. A value replaces those that its site had
-seen. Values that were written apart remain as siblings, until a merge strategy makes one value of them. Every site gets
+A vector clock has the number of each site's last write, which only grows. A value replaces those that its site had
+seen. Values that were written independently remain as siblings, until a merge strategy combines them. Every site gets
 the same result from the same values, in whatever order they arrive.
 """
 
@@ -94,6 +94,7 @@ def _order(value: SiteValue) -> tuple[int, str, bytes]:
 
 
 def _same_data(first: SiteValue, second: SiteValue) -> bool:
+    """Compare two values as JSON, ignoring white space and the order of keys."""
     return _encode(_decode(first.data)) == _encode(_decode(second.data))
 
 

@@ -70,6 +70,7 @@ class StoredState(NamedTuple):
 
 
 def decode_state(now_ms: int, version: int, document: bytes, siblings: int) -> StoredState:
+    """Parse a stored key. `document` is plain JSON if the count `siblings` is 0, and else a list of site values."""
     if siblings:
         return StoredState(version, b"", msgspec.json.decode(document, type=list[SiteValue]), now_ms)
     return StoredState(version, document, [], now_ms)
@@ -244,10 +245,12 @@ async def combine_values(
 
 
 def _describe_written(version: int, values: list[SiteValue], merged: SiteValue | None) -> StateWritten:
+    """Build the reply to a write. It lists the values only if they conflict, and has data only after a merge."""
     return StateWritten(version, values if len(values) > 1 else UNSET, merged.data if merged else UNSET)
 
 
 def _describe(stored: StoredState) -> StateEntry:
+    """Build the reply of `state.get`: one site's value with its clock, a plain value, or conflicting siblings."""
     if len(stored.values) == 1:
         (value,) = stored.values
         return StateEntry(stored.version, value.data, value.site, value.clock, value.written_ms)
@@ -258,9 +261,9 @@ def _describe(stored: StoredState) -> StateEntry:
 async def sync(request: StateSync, context: Context, state: SharedState) -> StateWritten:
     """Write a value that all instances share, if its version is still the expected one."""
     _check(request)
-    if request.data is UNSET:
+    if request.data is UNSET:  # only merge the existing siblings
         return await combine_values(state, context, request.key, None, request.merge)
-    if request.site and request.clock:
+    if request.site and request.clock:  # a value copied from another site
         value = SiteValue(request.data, request.site, request.clock, request.written_ms)
         return await combine_values(state, context, request.key, value, request.merge)
     version = request.expected_version or 0

@@ -9,6 +9,8 @@ The store is authoritative, or etcd. The first voter opens a vote and fixes its 
 What can go wrong: voters that are dead or never vote still count, so that two halves of a divided fleet cannot decide
 differently. If half of the voters are missing, a vote expires without a decision. A vote is deleted a day after its
 end; its name can then be used again.
+
+A `decision` parameter is the vote's name, such as `release-1.4`.
 """
 
 from __future__ import annotations
@@ -178,12 +180,13 @@ class StoreVotes:
         position, voted, *state = await self.connection.change(
             VOTE, origin, decision, msgspec.json.encode(value), voters, deadline_ms
         )
-        return Change(position.decode(), VoteResult(**_state_fields(*state), voted=bool(voted)))
+        return Change(position.decode(), VoteResult(**_decode_state_fields(*state), voted=bool(voted)))
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
+        """Return a vote with the count for each value, and the voters that have not voted."""
         left_ms, fields, votes = await self.connection.read_confirmed(READ, workspace, given_ms, decision)
         stored = dict(zip(fields[::2], fields[1::2], strict=True))
-        state = _state_fields(
+        state = _decode_state_fields(
             stored[b"state"], int(stored[b"votes"]), int(stored[b"voters"]), stored.get(b"value", b"")
         )
         # A field named "=" and a value (JSON) counts the votes for that value.
@@ -200,7 +203,7 @@ class StoreVotes:
         return VoteList([OpenVote(name.decode(), *numbers) for name, *numbers in rows], total)
 
 
-def _state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[str, Any]:
+def _decode_state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[str, Any]:
     return state_fields(state.decode(), votes, voters, msgspec.json.decode(value) if value else "")
 
 

@@ -1,4 +1,8 @@
-"""`event.group.*` and `event.dead.*`: consumer groups and their dead letters."""
+"""`event.group.*` and `event.dead.*`: consumer groups and their dead letters.
+
+A consumer group is a subscriber's position in the event log, with one cursor per partition. A dead letter is an event
+that it failed to handle. A gap is a range of events that were deleted before it had read them.
+"""
 
 from __future__ import annotations
 
@@ -115,7 +119,7 @@ async def retry_dead_letters(
     request: model.DeadLetterRequest, context: Context, dead_letters: DeadLetters
 ) -> model.DeadLetterResult:
     """Deliver dead letters to their consumer group again. An event that fails again becomes a dead letter again."""
-    return await _move(request, context, dead_letters.retry)
+    return await _retry_or_drop(request, context, dead_letters.retry)
 
 
 @handler("event.dead.drop", consistency=Consistency.LINEARIZABLE, right="operator")
@@ -123,10 +127,10 @@ async def drop_dead_letters(
     request: model.DeadLetterRequest, context: Context, dead_letters: DeadLetters
 ) -> model.DeadLetterResult:
     """Delete dead letters. The events themselves stay in the log."""
-    return await _move(request, context, dead_letters.drop)
+    return await _retry_or_drop(request, context, dead_letters.drop)
 
 
-async def _move(
+async def _retry_or_drop(
     request: model.DeadLetterRequest,
     context: Context,
     move_batch: Callable[[Origin, str, str, int], Awaitable[DeadLetterBatchResult]],

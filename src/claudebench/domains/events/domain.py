@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create `EventReaders`, and let it reply when another server waits for this one to reach a log position."""
     readers = wait.EventReaders(server.connection, server[Tailer], server[Servers])
     server[Servers].handle(wait.TOPIC, readers.confirm)
     return (readers,)

@@ -102,7 +102,11 @@ async def _mask_and_filter(events: list[Event], words: list[str]) -> list[Event]
 async def _report_missing(
     reply: model.EventListResult | model.EventSearchResult, log: EventLog, workspace: str, after: str, trimmed: str
 ) -> None:
-    """Set `reply.trimmed` if events after the position `after` were deleted, or `reply.lost` if the store lost it."""
+    """Add to the reply whether the caller has missed events since the log position `after`.
+
+    `reply.trimmed` is set if later events were deleted; `trimmed` is the last deleted position. `reply.lost` is set to
+    the last position before the loss if the store has lost the event at `after`, as in a crash.
+    """
     if parse_position(after) < parse_position(trimmed):
         reply.trimmed = trimmed
     elif after:
@@ -156,6 +160,7 @@ COMMANDS = (list_, search, emit, lag)
 
 
 def _group_lag(name: str, lags: list[CursorLag], counts: DeadLetterCounts) -> model.GroupLag:
+    """Summarise a consumer group's partitions. The group is as far behind as its slowest partition."""
     return model.GroupLag(
         group=name,
         behind=max((partition.behind for partition in lags), default=0),
@@ -221,6 +226,7 @@ def _read_back(connection: Connection, workspace: str, search: EventSearch) -> I
 
 
 def _event(position: str, row: Any) -> Event:
+    """Convert a row of the SQL events table to an Event."""
     trace = TraceContext.decode(row.meta)
     return Event(
         id=position,

@@ -85,7 +85,10 @@ class EventReaders:
     servers: Servers
 
     async def find_behind(self, workspace: str, position: str, *, has_record: bool) -> tuple[str, list[EventReader]]:
-        """Return the end of the log, and the readers with a position in the store that is before `position`."""
+        """Return the end of the log, and the stored readers that have not reached `position`.
+
+        These are the consumer groups and, with `has_record`, the SQL record and the audit.
+        """
         log_end, *values = await self.connection.run(BEHIND, workspace, position, int(has_record))
         names = [value.decode() for value in values]
         readers = zip(names[::2], names[1::2], strict=True)
@@ -105,7 +108,7 @@ class EventReaders:
                 return [EventReader("server", name) for name in replies.missing]
 
     async def confirm(self, request: bytes) -> bytes:
-        """Return when the live streams of this server have passed a position.
+        """Reply to another server's `AwaitedPosition` once this server's live streams have passed it.
 
         Raises:
             TimedOut: that took too long, so the other server has stopped waiting.

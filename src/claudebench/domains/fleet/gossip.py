@@ -109,6 +109,7 @@ class GossipStore:
         return self._read_partition(origin, has_event, since_ms, sides), reports
 
     def _read_partition(self, origin: Origin, has_event: int, since_ms: int, sides: bytes) -> Partition:
+        """Parse the partition in a script's reply. If the script appended an event, announce that on this server."""
         if has_event:
             self.connection.on_change(origin.workspace)
         return Partition(since_ms, _decode_sides(sides)) if since_ms else NO_PARTITION

@@ -58,9 +58,9 @@ class ServerProbes:
     given_ms: Callable[[], str] = str
     others: dict[str, ProbedServer] = field(default_factory=dict)
     partition: Partition = NO_PARTITION
-    read_at_s: float = field(default_factory=monotonic)
-    _round: list[str] = field(default_factory=list)
-    _report_at_s: float = 0.0
+    read_at_s: float = field(default_factory=monotonic)  # when the last successful `_report` began
+    _left_in_round: list[str] = field(default_factory=list)  # names of the servers still to be probed
+    _report_at_s: float = 0.0  # the monotonic time at which the next report is due
 
     async def run(self) -> None:
         """Probe the other servers until cancelled. A server that is alone does nothing."""
@@ -80,7 +80,10 @@ class ServerProbes:
                 server.connection.close()
 
     def problem(self) -> str:
-        """Describe a partition between servers, or return ''. False reports of instances have no effect."""
+        """Describe a network partition between servers, or return ''.
+
+        Only servers count, so that an instance cannot cause this warning with a false report.
+        """
         urls = {name: server.url for name, server in self.servers.known.items()}
         sides = [[urls[name] for name in side if name in urls] for side in self.partition.sides]
         texts = [" and ".join(side) for side in sides if side]
@@ -103,10 +106,10 @@ class ServerProbes:
 
     def _next_servers(self) -> list[ProbedServer]:
         """Return the next servers to probe. Each round visits all of them in random order."""
-        if not self._round:
-            self._round = random.sample(sorted(self.others), len(self.others))
-        names = self._round[:PROBES]
-        self._round = self._round[PROBES:]
+        if not self._left_in_round:
+            self._left_in_round = random.sample(sorted(self.others), len(self.others))
+        names = self._left_in_round[:PROBES]
+        self._left_in_round = self._left_in_round[PROBES:]
         return [self.others[name] for name in names if name in self.others]
 
     async def _probe(self, server: ProbedServer) -> None:
@@ -162,14 +165,14 @@ class ServerProbes:
         return b""
 
     async def _report(self) -> None:
-        """Send the probe results to the store, and read the current partition."""
+        """Send the probe results to the store, update `partition`, and schedule the next report."""
         views = [
             SubjectView(server.name, server.is_reached)
             for server in self.others.values()
             if server.is_reached is not None
         ]
-        is_complete = all(view.is_reached for view in views)
-        self._report_at_s = monotonic() + (REPORT_EVERY_S if is_complete else REPORT_LOST_EVERY_S)
+        reaches_all = all(view.is_reached for view in views)
+        self._report_at_s = monotonic() + (REPORT_EVERY_S if reaches_all else REPORT_LOST_EVERY_S)
         origin = Origin(self.store.workspace, given_ms=self.given_ms())
         with suppress(ClaudeBenchError):
             began_s = monotonic()

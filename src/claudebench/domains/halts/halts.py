@@ -106,7 +106,7 @@ async def halt(
     reason = " ".join(request.reason.split()).rstrip(".") or NO_REASON  # sentences follow it
     payload = AgentsHalted(workspace, reason, member or UNSET)
     event = await _describe_change("agent.halted", payload, context, workspaces)
-    by = (context.identity.member or OWNER) if members.by_name else ""
+    by = (context.identity.member or OWNER) if members.by_name else ""  # only a shared server has members
     unconfirmed = await halts.halt(workspace, member, by, reason, event)
     return HaltResult(_describe(halts, context), unconfirmed)
 
@@ -140,13 +140,17 @@ COMMANDS = (halt, resume, list_halts)
 
 
 async def _find_scope(name: str, context: Context, workspaces: Workspaces) -> tuple[str, str]:
-    """Return the full name of a workspace, and the member whose agents the caller halts; '' for all of either."""
+    """Return the workspace and the member that a halt covers. '' stands for all workspaces, or all members.
+
+    `name` may be abbreviated. An operator's halt covers all members, and a member's halt only their own agents.
+    """
     workspace = await workspaces.find(name, context.identity, UNCHANGED) if name else ""
     member = "" if context.is_operator else context.identity.member
     return workspace, member
 
 
 def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
+    """Return the halts in force, except those of workspaces that the caller may not use."""
     return [
         HaltInfo(
             active_halt.workspace,
@@ -163,7 +167,7 @@ def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
 async def _describe_change(
     type_: str, payload: AgentsHalted | AgentsResumed, context: Context, workspaces: Workspaces
 ) -> HaltEvent:
-    """Return the event for the log of the workspace, or for the logs of the workspaces that changed last."""
+    """Build the event for a halt or its end. For all workspaces, it goes to the logs of the recently active ones."""
     who = context.identity
     names = [payload.workspace] if payload.workspace else await workspaces.recently_changed(who, RECORDED_IN_MAX)
     origin = context.origin()

@@ -129,6 +129,7 @@ def create_links(functions: Iterable[Callable[[ToolCall], Any]]) -> list[ChainLi
 
 
 def _create_link(function: Callable[[ToolCall], Any]) -> ChainLink:
+    """Return the link for an app's hook. It runs within the call's trace, and in a thread unless it is async."""
     declaration = declared_hook(function)
     if declaration and declaration.kind not in SUPPORTED_KINDS:
         supported = ", ".join(SUPPORTED_KINDS)
@@ -202,6 +203,7 @@ class HookChain:
         raise ValueError(f"there is no hook named {name!r}" + (f"; did you mean {near!r}?" if near else ""))
 
     def _sort(self) -> None:
+        """Order the links by priority, and rebuild the tuple of enabled links that new calls use."""
         self._all.sort(key=lambda link: link.priority)
         self._enabled = tuple(link for link in self._all if link.enabled)
 
@@ -247,6 +249,7 @@ class HookChain:
         return None
 
     async def _run_link(self, link: ChainLink, state: _ChainState) -> Decision | None:
+        """Return one link's validated decision, or the decision of its fail mode if it raises or times out."""
         try:
             decision = link.decide(state.call, state.rules) if link.needs_rules else link.decide(state.call)
             if not isinstance(decision, Decision) and inspect.isawaitable(decision):
@@ -259,6 +262,7 @@ class HookChain:
             return self._handle_failure(link, error)
 
     def _handle_failure(self, link: ChainLink, error: BaseException) -> Decision:
+        """Count and report a link's failure, and return the decision of its fail mode: allow, ask or deny."""
         if isinstance(error, TimeoutError):
             failure = detail = TIMED_OUT
         elif isinstance(error, ThreadsBusy):
@@ -298,7 +302,7 @@ def _validate_decision(decision: object) -> Decision:
     checked = msgspec.convert(msgspec.structs.asdict(decision), Decision)
     if checked.decision == "rewrite" and checked.modified is None:
         raise ValueError("a rewrite needs `modified`")
-    msgspec.json.encode(checked)
+    msgspec.json.encode(checked)  # raises if `modified` is not JSON
     return checked
 
 
@@ -320,11 +324,16 @@ def _apply_decision(decision: Decision, state: _ChainState) -> bool:
 
 
 def _add_warnings(decision: Decision, state: _ChainState) -> Decision:
+    """Return the decision with the earlier links' warnings before its own."""
     warnings = (*state.warnings, *decision.warnings)
     return msgspec.structs.replace(decision, warnings=warnings) if state.warnings else decision
 
 
 def _result(state: _ChainState) -> Decision:
+    """Return the final decision on a call that no link denied: an ask, else the last rewrite, else allow.
+
+    It carries all warnings and the call's effects on files. An ask also carries any rewritten parameters.
+    """
     warnings = tuple(state.warnings)
     rewrite = state.rewrite
     if state.strictest.decision == "ask":

@@ -50,11 +50,13 @@ class HookSettingsChecker:
             return "the settings files cannot be read"
 
     def _find_problem(self, files: list[str], server: str, cwd: str | None) -> str | None:
+        """Check the settings files, unless `cwd` is not a directory here or removal is permitted. Blocks."""
         if not cwd or not os.path.isdir(cwd) or self._is_permitted():  # noqa: PTH112 - a path from a request
             return None
         return settings_check.find_problem(files, server)
 
     def _is_permitted(self) -> bool:
+        """Return whether `permit_hook_removal` was called within the last `PERMIT_S` seconds."""
         try:
             return abs(time.time() - self._permit.lstat().st_mtime) < PERMIT_S
         except OSError:

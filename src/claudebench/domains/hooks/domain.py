@@ -33,6 +33,7 @@ _log_rule_file_error = ThrottledLog.to_log("error")
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create the guard, its rule loader, the hook chain that starts with the guard, and the handlers' helpers."""
     data_dir = server.settings.data_dir.resolve()
     protected_paths = (str(data_dir), str(server.settings.audit_key_path.resolve()))
     guard = Guard(builtin_rules(), own_directories=protected_paths, on_error=_log_guard_failure)

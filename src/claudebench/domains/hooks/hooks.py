@@ -1,4 +1,9 @@
-"""The commands that the hooks of agents call: before and after a tool call, on a prompt, and for changed settings."""
+"""The commands that the hooks of agents call: before and after a tool call, on a prompt, and for changed settings.
+
+The guard judges a call by rules. A halt is the user's emergency stop for agents. A lease reserves a file for one
+session. Snapshots of a checkout before and after a call make it undoable. The spool buffers decisions until the store
+has recorded them.
+"""
 
 from __future__ import annotations
 
@@ -217,6 +222,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     # A member's directory is on another machine; here, the same path has the owner's rules files.
     rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
     call = _tool_call(request, root, context)
+    # A halt or a used-up budget denies the call. Otherwise the guard and the apps' hooks decide.
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached)
     decision = decision or questions.recall(await chain.decide(call, rule_set), call, context)
@@ -226,6 +232,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
+    # Save the files that the call can change. Whether that succeeds can change the verdict.
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
     if saving and (is_watching or verdict.decision != "deny"):
         await saving.save()
@@ -250,6 +257,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
         summary = summary | saving.finish(decision)
     questions.remember(call, request.tool_use_id, decision, context, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
+    # Record the decision as an event, then reply.
     if is_watching and decision.allow and verdict.decision != "allow":
         fields = _decision_payload(request, summary, verdict, rule_set.version, took_us)
         payload = _encode(fields | {"decision": "allow", "wouldBe": verdict.decision})
@@ -270,6 +278,7 @@ async def permission_request(
 ) -> requests.PermissionAnswer:
     """Request the user's approval in the question queue, while or before the agent shows its own dialog."""
     dialog = AgentDialog(request.dialog, request.wait_ms, request.worker_task is not None)
+    # Note the dialog, so that file changes made while it is open are not attributed to the call.
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
         waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
@@ -320,7 +329,7 @@ async def post_tool(  # noqa: PLR0917 - the services
     payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     if question := await questions.end_call(request.tool_use_id, context):
         await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))
-    if request.goes_on:
+    if request.goes_on:  # its command continues in the background, so the session must keep its leases
         await context.call("lease.report_turn", step="background")
     change = await reports.append(_origin(context, request), "hook.tool_used", _subject(request), _encode(payload))
     return requests.RecordedToolUse(processed=True, context=context.record_change(change))
@@ -333,9 +342,10 @@ async def receive_event(
     """Record the name and the size of an event that has no command of its own."""
     payload = {"event": request.event, "bytes": request.bytes, "agent": request.agent}
     await _append(log, context, request, "hook.received", payload)
-    if request.event in requests.ABORTS:
+    if request.event in requests.ABORTS:  # the turn has ended without the usual events, so end its calls here
         author = name_author(request, context)
         calls = snapshots.list_open(context.workspace, author)
+        # Such calls may have been refused long ago, so the user may have made the changes since.
         is_late = len(calls) > 1 or any(call.has_dialog for call in calls)
         snapshots.end(context.workspace, author, is_late=is_late)
         await context.call("lease.report_turn", step="abort", turnId=request.turn_id)
@@ -350,7 +360,7 @@ async def user_prompt(
 
     Only the hash and the length of the prompt are stored.
     """
-    snapshots.end(context.workspace, name_author(request, context))
+    snapshots.end(context.workspace, name_author(request, context))  # a new prompt means that earlier calls are over
     if context.metadata.instance_id:
         await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()
@@ -363,6 +373,7 @@ COMMANDS = (pre_tool, permission_request, config_change, post_tool, receive_even
 
 
 def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None, context: Context) -> ToolCall:
+    """Convert a hook request to the call that the guard judges. `root` is the top of its checkout, if known."""
     return ToolCall(
         tool=request.tool,
         params=request.params,
@@ -386,12 +397,16 @@ def _drop_repeated_warnings(
 
 
 async def _wait_briefly(stored: asyncio.Future[bool]) -> bool:
+    """Return whether a decision's event is stored within `RECORD_WITHIN_S`. A timeout does not cancel the write."""
     await asyncio.wait((stored,), timeout=RECORD_WITHIN_S)
     return stored.done() and stored.result()
 
 
 def _require_recording(decision: Decision, call: ToolCall, spool: Spool) -> Decision:
-    """Return the decision, or the fail mode if the call is allowed but cannot be recorded."""
+    """Return the decision, or the fail mode if the call is allowed but cannot be recorded.
+
+    That happens when a store outage has filled the spool. By default, shell commands and file writes are then denied.
+    """
     if not decision.allow or not spool.is_full:
         return decision
     default: FailMode = "allow" if kind_of(call.tool, call.params) == "other" else "deny"
@@ -418,12 +433,14 @@ def _origin(context: Context, request: requests.HookRequest) -> Origin:
 
 
 def _subject(request: requests.HookRequest) -> str:
+    """Return the subject for a hook's event: its session, else its instance."""
     return request.session_id or request.instance_id or "-"
 
 
 def _decision_payload(
     request: requests.PreTool, summary: dict[str, Any], decision: Decision, rules_version: str, took_us: int
 ) -> dict[str, Any]:
+    """Return the fields of a `HookDecided` event. `summary` has the call's masked command, paths or input."""
     return {
         "tool": request.tool,
         "decision": decision.decision,
@@ -457,6 +474,7 @@ def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -
 async def _append(
     log: EventLog, context: Context, request: requests.HookRequest, type_: str, payload: dict[str, Any]
 ) -> None:
+    """Append an event about the request's session, and report its log position in the reply."""
     (position,) = await log.append(_origin(context, request), type_, _subject(request), _encode(payload))
     context.position = position.decode()
 
@@ -464,10 +482,11 @@ async def _append(
 async def deny_halted(
     request: requests.CallRequest, context: Context, halts: Halts, reached: BudgetUse | UnsetType = UNSET
 ) -> Decision | None:
-    """Return the decision on a tool call if its agent is halted, or has `reached` a budget.
+    """Return a denial if the agent is halted or has used up the budget `reached`, and otherwise None.
 
-    If `claudebench worker` runs the agent, the denial is stored with its task: the program may exit as if it were done.
-    A later call that is not denied shows that the agent resumed its work, unless it only writes a comment.
+    If `claudebench worker` runs the agent, the denial is stored with its task, because the program may exit as if it
+    were done. A later call that is not denied clears that mark, unless it only writes a comment. Denials are counted,
+    so that an agent which tries again gets a firmer message.
     """
     halt = halts.find(context.workspace, context.identity.member)
     if request.worker_task and (halt or reached or not request.tool.endswith("comment_task")):
@@ -503,7 +522,11 @@ async def _stop_at_budget(request: requests.PreTool, context: Context, used: Bud
 async def protect_other_agents(
     decision: Decision, call: ToolCall, context: Context, *, is_watching: bool = False
 ) -> Decision:
-    """Return the decision on a call after taking leases for the files that it changes."""
+    """Return the decision on a call after taking leases for the files that it changes.
+
+    The call is denied if another session has leased one of them. It needs approval if it discards another session's
+    uncommitted changes. `is_watching` means that the call will run whatever the decision is.
+    """
     effects = decision.effects
     if decision.decision == "deny" or not effects or not effects.concerns_others:
         return decision
@@ -536,11 +559,15 @@ async def protect_other_agents(
 
 
 def _in_shared_checkout(decision: Decision, effects: SharedEffects, others: Sequence[str]) -> Decision:
-    """Combine a decision with the one that applies because other agents work here."""
+    """Return the stricter of `decision` and `effects.if_shared`, with the warnings of both.
+
+    `if_shared` is the guard's decision for the case that `others` work in the same checkout, as for `git stash pop`.
+    """
     shared = effects.if_shared
     assert shared
     warnings = (*decision.warnings, *shared.warnings)
     if STRICTNESS[shared.decision] <= STRICTNESS[decision.decision]:
+        # A snapshot can replace the user's approval only if discarded files remain the sole objection.
         only_discards = decision.only_discards and shared.allow
         return msgspec.structs.replace(decision, warnings=warnings, only_discards=only_discards)
     names = join_names([*others[:NAMES_MAX], "others"] if len(others) > NAMES_MAX else others)

@@ -46,6 +46,8 @@ _INSERT = BulkStatement(
 
 
 class _DecisionEvent(msgspec.Struct, rename="camel"):
+    """The stored fields of a `hook.decided` event. Their order must match the columns of `DECISIONS`."""
+
     tool: str
     decision: str
     rule_id: str | None = None
@@ -59,6 +61,7 @@ _decode = msgspec.json.Decoder(_DecisionEvent).decode
 
 
 def _row(workspace: str, event: LogEntry) -> tuple[Any, ...]:
+    """Convert a `hook.decided` event to a table row, without the null characters that PostgreSQL rejects."""
     texts = [text and replace_nul(text) for text in msgspec.structs.astuple(_decode(event.payload))]
     return (workspace, event.ms, event.seq, *texts, event.actor, event.at_ms)
 
@@ -73,16 +76,20 @@ class DecisionProjection:
         _INSERT.run(connection, [_row(workspace, event) for event in events if event.type == "hook.decided"])
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
+        """Return 0, because this table has no tasks."""
         return 0
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
-        later = or_(DECISIONS.c.ms > after[0], and_(DECISIONS.c.ms == after[0], DECISIONS.c.seq > after[1]))
+        """Delete the decisions after a log position."""
+        ms, seq = after
+        later = or_(DECISIONS.c.ms > ms, and_(DECISIONS.c.ms == ms, DECISIONS.c.seq > seq))
         connection.execute(delete(DECISIONS).where(DECISIONS.c.workspace == workspace, later))
 
     async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
         await delete_upto(database, DECISIONS, workspace, upto)
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:  # noqa: ARG002
+        """Return an empty final chunk, because the store has no decisions from which to rebuild the table."""
         return ProjectionChunk(START, {}, first="", next=None)
 
     def write_chunk(self, connection: Connection, workspace: str, chunk: ProjectionChunk) -> None: ...

@@ -4,6 +4,9 @@ An agent sends up to three events for a call: before it, when its dialog asks th
 one does not contain the id of the call, so the server keeps the latest calls in memory. After a restart, or if these
 events reach different servers, a question only lacks the reason of the guard, and it stays in the queue until its
 session ends. A client chooses the ids of its sessions and calls, so each key in memory contains the member.
+
+A dialog's kind is `open` if the agent shows it while the hook waits, `after` if it opens only after the hook's reply,
+and `none` if the agent cannot ask its user.
 """
 
 from __future__ import annotations
@@ -30,7 +33,8 @@ if TYPE_CHECKING:
 CALLS_KEPT = 10_000
 APPROVED_S = 60.0  # a dialog follows at once; another server may have decided on a later call
 DIALOG_MAX_MS = 3_600_000
-AGENT_RULE = Decision("ask", "the permission settings of the agent require an approval.")
+# Stands in for the guard's decision if only the agent's own permission settings cause the dialog.
+ASKED_BY_AGENT = Decision("ask", "the permission settings of the agent require an approval.")
 DENIED = "do not try it in another way; continue with other work, or ask the user what to do instead."
 LATER = "Continue with other work. You get a message when the user has answered; then repeat exactly this call."
 UNATTENDED_WAIT_MS = 60_000  # the task can wait for a user without a worker
@@ -59,7 +63,7 @@ class DecidedCall(NamedTuple):
     """A recent tool call: its id, the guard's question, and until when an approval also answers its dialog."""
 
     tool_use_id: str = ""
-    decision: Decision = AGENT_RULE
+    decision: Decision = ASKED_BY_AGENT
     approved_until_s: float = 0.0
 
 
@@ -77,25 +81,30 @@ class CallQuestions:
             "after": dialog_after_s * 1000,
             "open": DIALOG_MAX_MS,
         }
-        self._decided: OrderedDict[int, DecidedCall] = OrderedDict()
-        self._in_dialog: OrderedDict[object, tuple[str, object]] = OrderedDict()  # member and call -> question, file
-        self._allowed_files: deque[object] = deque(maxlen=CALLS_KEPT)
+        self._decided: OrderedDict[int, DecidedCall] = OrderedDict()  # by `_call_key`, oldest first
+        # The calls with an open dialog: (member, tool use id) -> (question id, file approval key).
+        self._in_dialog: OrderedDict[object, tuple[str, object]] = OrderedDict()
+        self._allowed_files: deque[object] = deque(maxlen=CALLS_KEPT)  # the approved `_file_approval_key`s
 
     def recall(self, decision: Decision, call: ToolCall, context: Context) -> Decision:
         """Turn an `ask` into `allow` if a user has allowed this use of the file, for this session and rule."""
-        if decision.file_use and call.session_id and _identify_file(decision, call, context) in self._allowed_files:
+        if decision.file_use and call.session_id and _file_approval_key(decision, call, context) in self._allowed_files:
             return msgspec.structs.replace(decision, decision="allow", reason="this file was approved in this session")
         return decision
 
     async def ask(self, decision: Decision, call: ToolCall, dialog: AgentDialog, context: Context) -> Decision:
-        """Return the user's answer to an `ask`. Without one, the agent opens its dialog, or the call is denied."""
+        """Put an `ask` into the approval queue, and return the user's answer as a decision.
+
+        Without an answer, the `ask` is returned for the agent's own dialog, or denied if it has none. An approval also
+        covers the session's later use of the same file (see `recall`).
+        """
         try:
             answer = await self._wait_for_answer(DecidedCall("", decision), _rewritten(call, decision), dialog, context)
         except ClaudeBenchError:
             return decision
         if answer.state == "allowed":
-            if answer.id.startswith("q-"):  # a remembered answer covers only what it states
-                self._allowed_files.append(_identify_file(decision, call, context))
+            if answer.id.startswith("q-"):  # a new answer; a remembered one (`a-3`) covers only what it states
+                self._allowed_files.append(_file_approval_key(decision, call, context))
             notes = (f"The user approved this call: {answer.reason}",) if answer.reason else ()
             return msgspec.structs.replace(
                 decision,
@@ -111,12 +120,15 @@ class CallQuestions:
     def remember(
         self, call: ToolCall, tool_use_id: str | None, decision: Decision, context: Context, *, is_approved: bool
     ) -> None:
-        """Keep what was decided on a call, for the permission dialog that the agent may open next."""
-        key = _identify(_rewritten(call, decision), context)
+        """Keep what was decided on a call, for the permission dialog that the agent may open next.
+
+        `is_approved` means that the user has just approved the call in the queue, which then answers that dialog too.
+        """
+        key = _call_key(_rewritten(call, decision), context)
         self._decided.pop(key, None)
         if not tool_use_id or decision.decision == "deny":
             return
-        asked = decision if decision.decision == "ask" else AGENT_RULE
+        asked = decision if decision.decision == "ask" else ASKED_BY_AGENT
         self._decided[key] = DecidedCall(tool_use_id, asked, monotonic() + APPROVED_S if is_approved else 0.0)
         if len(self._decided) > CALLS_KEPT:
             self._decided.popitem(last=False)
@@ -128,11 +140,11 @@ class CallQuestions:
 
         An agent `in_script` waits only for a question of the guard, and no longer than one without a dialog.
         """
-        decided = self._decided.pop(_identify(call, context), DecidedCall())
+        decided = self._decided.pop(_call_key(call, context), DecidedCall())
         if monotonic() < decided.approved_until_s:
             return PermissionAnswer("allow")
         if in_script:
-            if decided.decision is AGENT_RULE:
+            if decided.decision is ASKED_BY_AGENT:
                 return PermissionAnswer("none")
             dialog = dialog._replace(wait_ms=min(dialog.wait_ms, self._waits_ms["none"]))
         answer = await self._wait_for_answer(decided, call, dialog, context)
@@ -143,7 +155,10 @@ class CallQuestions:
         return PermissionAnswer("none")
 
     async def end_call(self, tool_use_id: str | None, context: Context) -> str:
-        """Close the question about a call that has run. Return its id if the dialog of the agent has approved it."""
+        """Close the question about a call that has run. Return its id if the dialog of the agent has approved it.
+
+        Unless the user denied the question, the approval also covers the session's later use of the same file.
+        """
         if tool_use_id and (context.identity.member, tool_use_id) in self._in_dialog:
             question, file = self._in_dialog.pop((context.identity.member, tool_use_id))
             with suppress(ClaudeBenchError):
@@ -170,7 +185,7 @@ class CallQuestions:
             return answer
         wait_ms = min(dialog.wait_ms, self._wait_max_ms(dialog))
         if dialog.kind == "open":
-            file = _identify_file(asked.decision, call, context)
+            file = _file_approval_key(asked.decision, call, context)
             self._in_dialog[context.identity.member, asked.tool_use_id] = answer.id, file
             if len(self._in_dialog) > CALLS_KEPT:  # a denied call never ends
                 self._in_dialog.popitem(last=False)
@@ -181,6 +196,7 @@ class CallQuestions:
                 await context.call("approval.close", id=answer.id, reason=STOPPED)
             raise
         connection = context.caller.connection
+        # Behind a proxy, a closed connection may be a network failure. On a direct one, the agent has stopped waiting.
         if context.is_closed and connection and not connection.is_direct:
             if dialog.kind == "open":  # other agents repeat the call, and find the same question
                 answer = await context.call("approval.close", id=answer.id, reason=DISCONNECTED)
@@ -195,10 +211,12 @@ class CallQuestions:
         return answer
 
     def _wait_max_ms(self, dialog: AgentDialog) -> int:
+        """Return the server's limit on waiting for an answer, which is shorter if a worker runs the agent."""
         wait_ms = self._waits_ms[dialog.kind]
         return min(wait_ms, UNATTENDED_WAIT_MS) if dialog.is_unattended else wait_ms
 
     def _describe_refusal(self, answer: Any, asked: Decision, dialog: AgentDialog) -> str:
+        """Explain to the agent that its question was denied, closed or not yet answered, and what to do next."""
         if answer.state == "denied":
             return f"The user denied this call: {answer.reason or DENIED}"
         because = f"{(asked.reason or '').rstrip('.')}."
@@ -223,12 +241,14 @@ def describe_for_dialog(asked: Decision) -> str:
 
 
 def _describe_file_approval(asked: Decision) -> str:
+    """Return a note that an approval also covers `file_use`, such as `changing ~/.zshrc`, or '' if there is none."""
     if not asked.file_use:
         return ""
     return f"If you allow it, this rule no longer asks this session about {asked.file_use}."
 
 
-def _identify_file(asked: Decision, call: ToolCall, context: Context) -> object:
+def _file_approval_key(asked: Decision, call: ToolCall, context: Context) -> object:
+    """Return the key under which an approved use of a file is remembered, for one session and one rule."""
     return context.identity.member, call.session_id, asked.rule_id, asked.file_use
 
 
@@ -236,7 +256,7 @@ def _rewritten(call: ToolCall, decision: Decision) -> ToolCall:
     return call if decision.modified is None else call.with_params(decision.modified)
 
 
-def _identify(call: ToolCall, context: Context) -> int:
+def _call_key(call: ToolCall, context: Context) -> int:
     """Return a key that all events of one call share. It ignores descriptions, which a dialog can add."""
     params = call.params
     if isinstance(params, dict):

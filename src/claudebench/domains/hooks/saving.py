@@ -74,6 +74,8 @@ class CallSaving:
         if not writes or context.workspace == CHECK_WORKSPACE:
             return None
         names_places = writes.files or effects.discarded or writes.directories != (call.cwd,)
+        # Skip a call whose directory is in no checkout and that names no other path, unless the snapshot process
+        # already runs (`pid`) and can check that.
         if is_local and not (call.root or snapshots.pid or names_places):
             return None
         paths = (path.removeprefix(f"{call.root}/") for path in summary.get("paths", ()))
@@ -90,7 +92,7 @@ class CallSaving:
 
     async def save(self) -> None:
         """Take the snapshot. From then on, changes of the checkout count as the call's changes."""
-        if self.request.agent in SERIAL_AGENTS:  # a call that the user has refused in the dialog has no end
+        if self.request.agent in SERIAL_AGENTS:  # end earlier calls: a refused one sends no end event
             self.snapshots.end(self.start.workspace, self.start.agent)
         if self.is_local:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
@@ -102,7 +104,7 @@ class CallSaving:
         saved work needs no approval and no warning for that.
         """
         problem = self.snapshot.problem
-        reasons = self.effects.discard_reasons
+        reasons = self.effects.discard_reasons  # the guard's objections that a snapshot resolves, or None
         is_at_stake = reasons is not None  # without a look at the disk, the rules decide
         can_inspect = self.is_local and self.snapshot.is_in_checkout
         if can_inspect and self.effects.destroyed and (reasons or problem):
@@ -118,6 +120,7 @@ class CallSaving:
             return replace(decision, decision="ask", reason=reason, rule_id="not-undoable", severity="high")
         if problem or is_at_stake or not reasons or decision.modified is not None:
             return decision
+        # Only the agent's own saved work is discarded, so drop these objections.
         decision = replace(decision, warnings=tuple(warning for warning in decision.warnings if warning not in reasons))
         return replace(ALLOW, warnings=decision.warnings) if decision.only_discards else decision
 
@@ -157,4 +160,5 @@ class CallSaving:
         return {"notSaved": self.snapshot.problem} if self.snapshot.problem else {}
 
     def _cancel(self) -> None:
+        """End the call as not run, so that no file changes are attributed to it."""
         self.snapshots.end(self.start.workspace, self.start.agent, name_call(self.request), has_run=False)

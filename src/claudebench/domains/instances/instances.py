@@ -107,7 +107,7 @@ class InstanceStore:
     connection: Connection
 
     async def register(self, origin: Origin, spec: model.InstanceSpec, boot_id: str) -> Change[model.RegisterResult]:
-        """Register the actor of `origin`."""
+        """Register the instance `origin.actor`. A new `boot_id` means a restart, which releases its earlier tasks."""
         doc = check_size("metadata", _encode(spec), model.DOC_MAX)
         position, incarnation, boot, released, held = await self.connection.change(
             REGISTER, origin, doc, spec.script_roles, spec.capacity, *spec.timeouts_ms, boot_id
@@ -122,6 +122,7 @@ class InstanceStore:
         return Change(position.decode(), result)
 
     async def unregister(self, origin: Origin, instance: str, *, died: bool = False) -> Change[model.UnregisterResult]:
+        """Remove an instance and release its tasks. With `died`, each task counts this as a lost worker."""
         position, *released = await self.connection.change(UNREGISTER, origin, instance, int(died))
         return Change(position.decode(), model.UnregisterResult(unregistered=True, released=_task_ids(released)))
 
@@ -137,11 +138,12 @@ class InstanceStore:
     async def set_pause(
         self, origin: Origin, instance: str, reason: str, *, claims: bool
     ) -> Change[model.SetPauseResult]:
+        """Mark a worker as paused, or end its pause if `reason` is ''. With `claims`, it still claims some tasks."""
         (position,) = await self.connection.change(SET_PAUSE, origin, instance, reason, int(claims))
         return Change(position.decode(), model.SetPauseResult(paused=bool(reason)))
 
     async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
-        """Release the tasks of dead instances."""
+        """Expire a workspace's dead instances, leases and votes, and return what further maintenance it needs."""
         remaining, has_too_many_keys, batch, is_scheduled, has_loss = await self.connection.run(
             SWEEP, origin.workspace, *origin.script_arguments, int(may_postpone)
         )
@@ -165,6 +167,7 @@ class InstanceStore:
 
 
 def _held_tasks(fields: list[int]) -> list[model.HeldTask]:
+    """Parse a flat list with three values per task: its number, its claim's epoch, and its lease's end or 0."""
     rows = zip(fields[::3], fields[1::3], fields[2::3], strict=True)
     return [model.HeldTask(f"t-{n}", epoch, iso(lease_ms) if lease_ms else UNSET) for n, epoch, lease_ms in rows]
 

@@ -185,7 +185,10 @@ class Instances(msgspec.Struct):
 
 
 def derive_state(deadline_ms: int, now_ms: int, dead_after_ms: int) -> State:
-    """Return the state of an instance from the time when it expires; 0 means that it has expired."""
+    """Return an instance's state from its deadline, which is 0 once it has expired.
+
+    Each request sets the deadline to `dead_after_ms` later, so it also shows how long the instance has been silent.
+    """
     if not deadline_ms:
         return "OFFLINE"
     silent_ms = now_ms - (deadline_ms - dead_after_ms)

@@ -108,9 +108,11 @@ class InstanceProjection:
         _APPLY.run(connection, list(rows.values()))
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:  # noqa: ARG002
+        """Return 0, because this table has no tasks."""
         return 0
 
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
+        """Delete the rows that were last changed after a log position."""
         ms, seq = after
         is_later = or_(INSTANCES.c.ms > ms, and_(INSTANCES.c.ms == ms, INSTANCES.c.seq > seq))
         connection.execute(delete(INSTANCES).where(INSTANCES.c.workspace == workspace, is_later))
@@ -123,6 +125,7 @@ class InstanceProjection:
         await database.write(lambda connection: connection.execute(statement).rowcount)
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:  # noqa: ARG002 - there is one chunk
+        """Read each instance's state, incarnation and registration from the store, with the current log position."""
         position, *fields = await self.store.run(ROWS, workspace, INSTANCES_MAX)
         rows = {
             id_.decode(): ("OFFLINE" if offline else "ACTIVE", int(incarnation), decode_text(doc))
@@ -131,6 +134,7 @@ class InstanceProjection:
         return ProjectionChunk(parse_position(position.decode()), rows, first="", next=None, last=len(rows))
 
     def write_chunk(self, connection: Connection, workspace: str, chunk: ProjectionChunk) -> None:
+        """Repair the SQL rows from the store's state in `chunk`, except those that later events have changed."""
         ms, seq = chunk.position
         rows = [
             _InstanceRecordRow(workspace, id_, state, incarnation, registration, changed_ms=ms, ms=ms, seq=seq)

@@ -29,10 +29,10 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
     uncommitted: dict[object, AuthoredFile] = {}
     with ExitStack() as opened:
         for lease, kinds in candidates:
-            root = lease.location.checkout.partition(":")[2]
+            _host, _, root = lease.location.checkout.partition(":")
             path = lease.location.path
             try:
-                # It would delay the start of the server. After an update, its files can be gone.
+                # Imported late to keep the server's start fast. The import can fail if an update has removed its files.
                 from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415
 
                 if root not in checkouts:

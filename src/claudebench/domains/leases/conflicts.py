@@ -1,4 +1,8 @@
-"""The sentences that an agent reads if other agents are changing the same files."""
+"""The sentences that an agent reads if other agents are changing the same files.
+
+A file's holder is the session that has leased it. Checkouts and absolute paths have the form `HOST:/path`. Outside a
+repository, the checkout is only `HOST:`. `comment_task` is the tool with which agents send each other messages.
+"""
 
 from __future__ import annotations
 
@@ -67,6 +71,7 @@ def describe_denial(held: Sequence[HeldFile], session: str, times: int, *, is_na
 
 
 def _alternatives(held: HeldFile, session: str) -> str:
+    """Advise a denied session: do other work, ask the holder for the file, or use a worktree of its own."""
     checkout = held.location.checkout.rpartition("/")[2]
     branch = session.replace("/", "-")
     folder = quote_name(f"../{checkout}-{branch}")
@@ -83,7 +88,11 @@ def _alternatives(held: HeldFile, session: str) -> str:
 
 
 def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None = None) -> str:
-    """Return instructions for a session in a deadlock. All its sessions read that the same one must give way."""
+    """Return instructions for a session in a deadlock. All its sessions read that the same one must give way.
+
+    `deadlock` is a cycle of at least two (session, file that it holds). Each session waits for the next one's file, and
+    the last for the first one's. The first began to wait last, so it gives way. `denied` is the file just refused.
+    """
     giver, file = deadlock[0]
     _, awaited_file = deadlock[1]
     receiver, _ = deadlock[-1]
@@ -93,7 +102,7 @@ def describe_deadlock(deadlock: Deadlock, session: str, denied: HeldFile | None 
     start += f"{join_names(['You', *(name for name, _ in deadlock if name != session)])} wait for each other's files."
     if session != giver:
         return f"{start} {giver} is asked to hand {path} over to {receiver}, so keep yours. {WAIT}"
-    to = "" if IN_WORKSPACE in receiver else f'to: "{receiver}", '
+    to = "" if IN_WORKSPACE in receiver else f'to: "{receiver}", '  # no message reaches another workspace
     absolute_path = quote_text(file.absolute.partition(":")[2])
     return (
         f"{start} You began to wait last, so you give way: call comment_task now with {to}handOver: "
@@ -111,6 +120,7 @@ def describe_discarded(files: Sequence[AuthoredFile]) -> str:
 
 
 def _name_some(names: Iterable[str]) -> str:
+    """Join the first `NAMED_MAX` distinct names for a sentence, followed by the number of the others."""
     unique = sorted(set(names))
     return join_names([*unique[:NAMED_MAX], f"{len(unique) - NAMED_MAX} more"] if unique[NAMED_MAX:] else unique)
 
@@ -127,6 +137,7 @@ def describe_other_checkout(held: HeldFile) -> str:
 
 
 def describe_limit(unleased: int) -> str:
+    """Return the warning that `unleased` files got no lease, because a limit on leases was reached."""
     return (
         f"{unleased} file{'s' if unleased > 1 else ''} of this call can be changed by other agents at the same time: "
         "this session has 1,000 files, or all sessions 20,000, which is the limit. Finish your task to release them."
@@ -139,6 +150,7 @@ def _is_foreign(held: HeldFile) -> bool:
 
 
 def _purpose(held: HeldFile) -> str:
+    """Return the holder's task as a phrase such as ` for t-7 ("Fix the login")`, or '' if it has none."""
     if not held.task:
         return ""
     title = " ".join(read_text_start(held.task_text).split())

@@ -2,6 +2,9 @@
 
 Agents in one repository can have different workspaces: one was started in the directory above, or with another setting.
 Their leases must meet in one place, so they are in the workspace of the repository, or in its first editor's.
+
+A lease reserves a file for one session, such as `claude-1`, and its subagents, such as `claude-1.2`. Absolute locations
+have the form `HOST:/path`. A workplace is the pair (repository, checkout).
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ if TYPE_CHECKING:
 WORKSPACE_KEPT_MS = 7_200_000  # by then, no lease is valid any more
 WORKSPACE_CACHED_S = 3_600.0  # shorter than WORKSPACE_KEPT_MS, so the store has every workspace that is cached
 WORKSPACES_CACHED_MAX = 10_000
-WITHIN_S = 3.0
+TAKE_WITHIN_S = 3.0
 AUTHORS_WITHIN_S = 5.0
 ACTIVE_S = 600.0  # how long the last answer stays valid while the store does not reply
 REMEMBERED_MAX = 10_000
@@ -97,10 +100,12 @@ class RepositoryWorkspaces:
 
     def __init__(self, lookup: Lookup) -> None:
         self._lookup = lookup
-        self._cached: dict[str, tuple[float, str]] = {}
+        self._cached: dict[str, tuple[float, str]] = {}  # place -> (monotonic time of the lookup, workspace)
 
     async def find(self, place: str, session_workspace: str, directory: str = "") -> str:
         """Return the workspace with the leases of a place.
+
+        The first call assigns it for all servers: the workspace of `directory`, or else the session's.
 
         Args:
             place: a repository, or a directory outside of repositories.
@@ -135,7 +140,7 @@ class LeasedGlob(NamedTuple):
 class CallPart:
     """What a call changes in the repositories of one workspace, and the directories whose active agents count."""
 
-    files: dict[FileLocation, None] = field(default_factory=dict)
+    files: dict[FileLocation, None] = field(default_factory=dict)  # an ordered set
     globs: list[LeasedGlob] = field(default_factory=list)
     directories: list[FileLocation] = field(default_factory=list)
 
@@ -164,25 +169,29 @@ class PathLeases:
         self._finder = finder
         self._repositories = repositories
         self._workspaces = workspaces
-        self._others: dict[Any, tuple[float, list[str]]] = {}  # by session: time and other agents of the last answer
-        self._denials: dict[Any, int] = {}  # by session and lease
-        self._elsewhere: dict[Any, set[str]] = {}  # by session: the other workspaces in which it has leased files
+        self._last_seen_others: dict[Any, tuple[float, list[str]]] = {}  # by session: when, and which other agents
+        self._denial_counts: dict[Any, int] = {}  # by session and lease
+        self._foreign_workspaces: dict[Any, set[str]] = {}  # by session: other workspaces with its leases
         self._keep_uncommitted = ThreadedFunction(keep_uncommitted, "commits").call
 
     async def take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
-        """Lease files to the calling session. While the store does not reply, its last answer decides."""
+        """Lease files to the calling session. Add a question if the call discards others' uncommitted changes.
+
+        If the leases cannot be checked, the call is denied if the last successful check found other agents here
+        recently. Otherwise it is allowed with a warning.
+        """
         session = context.workspace, context.metadata.instance_id
         try:
-            async with self._store.connection.at(context.workspace).timeout_when_away(WITHIN_S):
+            async with self._store.connection.at(context.workspace).timeout_when_away(TAKE_WITHIN_S):
                 change = await self._take(request, context)
         except Stale as error:  # another server has ended the session
             return Change("", LeaseAnswer(error.message, [], []))
         except (TimeoutError, ThreadsBusy, ClaudeBenchError):
-            answered_s, others = self._others.get(session, (0.0, []))
+            answered_s, others = self._last_seen_others.get(session, (0.0, []))
             if others and monotonic() - answered_s < ACTIVE_S:
                 return Change("", LeaseAnswer(conflicts.describe_unchecked(others), [], others))
             return Change("", LeaseAnswer("", [NOT_CHECKED], []))
-        _remember(self._others, session, (monotonic(), change.result.others))
+        _remember(self._last_seen_others, session, (monotonic(), change.result.others))
         if request.discarded and not change.result.denial:
             try:
                 async with asyncio.timeout(AUTHORS_WITHIN_S):
@@ -193,12 +202,15 @@ class PathLeases:
         return change
 
     async def report_turn(self, request: model.ReportTurn, context: Context) -> Change[str]:
-        """Release the files of the calling session if it is idle, and return what it has to do before it stops."""
+        """Record a step of the session's turn, and release its files in all workspaces if it is now idle.
+
+        Return instructions if the session must resolve a deadlock before it stops, or else ''.
+        """
         change = await self._store.report_turn(context.origin(), request)
         is_idle, deadlock = change.result
         session = context.metadata.instance_id.partition(".")[0]
         if is_idle:
-            for workspace in self._elsewhere.pop((context.workspace, session), ()):
+            for workspace in self._foreign_workspaces.pop((context.workspace, session), ()):
                 origin = _origin_in(workspace, context)
                 await self._store.leave(origin, origin.actor, "turn ended")
         return Change(change.position, conflicts.describe_deadlock(deadlock, session) if deadlock else "")
@@ -222,10 +234,13 @@ class PathLeases:
         return [lease for lease in leases if not location or lease.held.location == location][:limit]
 
     async def _take(self, request: TakeLeases, context: Context) -> Change[LeaseAnswer]:
-        """Take the leases of one workspace after the other. Nearly always there is one: the session's."""
+        """Take a call's leases workspace by workspace, until one is denied. Usually there is only the session's.
+
+        Other workspaces are remembered, so that `report_turn` can release the leases there.
+        """
         position = ""
         answer = LeaseAnswer("", [], [])
-        cwd, parts = await self._divide(request, context)
+        cwd, parts = await self._split_by_workspace(request, context)
         for workspace, part in parts.items():
             is_own = workspace == context.workspace
             workplace = cwd.workplace if is_own else part.workplace
@@ -236,12 +251,14 @@ class PathLeases:
                 position = change.position
             elif part.files:
                 session = context.workspace, context.metadata.instance_id.partition(".")[0]
-                _remember(self._elsewhere, session, {workspace, *self._elsewhere.get(session, ())})
+                _remember(self._foreign_workspaces, session, {workspace, *self._foreign_workspaces.get(session, ())})
             if answer.denial:
                 break
         return Change(position, answer)
 
-    async def _divide(self, request: TakeLeases, context: Context) -> tuple[FileLocation, dict[str, CallPart]]:
+    async def _split_by_workspace(
+        self, request: TakeLeases, context: Context
+    ) -> tuple[FileLocation, dict[str, CallPart]]:
         """Return the working directory, and the parts of a call by workspace."""
         address = context.caller.host
         parts = defaultdict[str, CallPart](CallPart)
@@ -287,8 +304,9 @@ class PathLeases:
         return discarded
 
     async def _find_workspace(self, directory: FileLocation, context: Context, cwd: FileLocation | None = None) -> str:
-        """Return the workspace that has the leases of a directory."""
+        """Return the workspace that has a directory's leases, or the caller's own if it may not use that one."""
         place, _ = directory.workplace
+        # For a local repository other than the session's, the workspace is looked up on disk.
         is_elsewhere = self._finder.is_local(directory) and (cwd is None or place != cwd.workplace[0])
         path = directory.absolute.partition(":")[2] if is_elsewhere else ""
         workspace = await self._repositories.find(place, context.workspace, path)
@@ -300,6 +318,7 @@ class PathLeases:
         """Take a call's leases in one workspace. Retry once if a session in the way turns out to have ended."""
         origin = _origin_in(workspace, context)
         matches = {match: None for glob in part.globs for match in await self._find_leased(glob, origin)}
+        # Files that only a glob matches must be free of other sessions' leases, but are not leased.
         only_checked = [file for file in matches if file not in part.files]
         places = [directory.workplace for directory in part.directories]
         watched = {repository if request.repository_wide else checkout for repository, checkout in places}
@@ -340,14 +359,18 @@ class PathLeases:
         return [file for file, _ in leased if _matches(file.absolute[start:].split("/"), wildcards)]
 
     def _count_denials(self, session: tuple[str, str], held: HeldFile) -> int:
+        """Count another denial of a session because of this lease, and return the total."""
         key = session, held.location, held.holder, held.since_ms
-        times = self._denials.get(key, 0) + 1
-        _remember(self._denials, key, times)
+        times = self._denial_counts.get(key, 0) + 1
+        _remember(self._denial_counts, key, times)
         return times
 
 
 def _origin_in(workspace: str, context: Context) -> Origin:
-    """Return the calling session as the origin of a change in a workspace."""
+    """Return the calling session as the origin of a change in a workspace.
+
+    In a workspace other than its own, the session acts under a name such as `claude-1 in shop`.
+    """
     origin = context.origin()
     if workspace == context.workspace:
         return origin
@@ -368,6 +391,8 @@ def _name_for_reader(session: str, workspace: str, reader_workspace: str) -> str
 
 
 def _name_sessions(taken: TakenLeases, workspace: str, reader_workspace: str) -> TakenLeases:
+    """Translate all session names in a result from `workspace` to the names used in `reader_workspace`."""
+
     def rename(files: Iterable[HeldFile]) -> list[HeldFile]:
         return [file._replace(holder=_name_for_reader(file.holder, workspace, reader_workspace)) for file in files]
 
@@ -388,11 +413,12 @@ def _match_discarded(
             for start, wildcards, kind in starts
             if f"{path}/".startswith(start) and _matches(path[len(start) :].split("/"), wildcards)
         }
-        if kinds and not lease.location.checkout.endswith(":"):
+        if kinds and not lease.location.checkout.endswith(":"):  # `HOST:` alone means outside any repository
             yield lease, {"tracked", "untracked"} if "all" in kinds else kinds
 
 
 def _describe_warnings(taken: TakenLeases) -> list[str]:
+    """Return warnings about files that others change in other checkouts, and files left unleased at the limit."""
     warnings = [conflicts.describe_other_checkout(held) for held in taken.elsewhere]
     return [*warnings, conflicts.describe_limit(taken.unleased)] if taken.unleased else warnings
 
@@ -489,6 +515,7 @@ async def file_changed(
 
 
 def _describe(workspace: str, age_ms: int, held: HeldFile) -> model.PathLease:
+    """Convert a lease for a reply. A holder such as `claude-1 in shop` is listed under its own workspace."""
     session, _, home = held.holder.partition(IN_WORKSPACE)
     return model.PathLease(
         workspace=home or workspace,

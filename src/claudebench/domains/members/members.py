@@ -118,7 +118,7 @@ async def add(request: AddMember, context: Context, members: Members, workspaces
         raise InvalidParams("an operator can add members, and so cannot be limited to workspaces; use the role member")
     names = []
     for workspace in request.workspaces:
-        if workspace.endswith(EXACT):
+        if workspace.endswith(EXACT):  # a final dot: use the name as it is, even if no such workspace exists yet
             names.append(workspace.removesuffix(EXACT))
         else:
             names.append(await workspaces.find(workspace, context.identity, ", so nobody was added"))
@@ -175,7 +175,11 @@ def _describe(member: StoredMember) -> MemberInfo:
 
 
 def _describe_change(type_: str, member: StoredMember, context: Context) -> HaltEvent:
-    """Return the event for each workspace of the member. It does not name them, because readers may not know all."""
+    """Build the event about a member, for the log of each of their workspaces, or else the caller's.
+
+    The payload omits the workspaces, because a reader may not be allowed to see them all. `HaltEvent` is the type of
+    any event that goes to several logs.
+    """
     origin = context.origin()
     names = list(member.workspaces or [context.workspace])
     payload = msgspec.json.encode(MemberChanged(member.name, member.role, bool(member.workspaces))).decode()
@@ -183,6 +187,7 @@ def _describe_change(type_: str, member: StoredMember, context: Context) -> Halt
 
 
 def _example(description: str, name: str, *, has_token: bool, is_new: bool = False) -> Example:
+    """Build a documentation example. Unless the member `is_new`, it begins by adding the member."""
     token = f"cbm_{name}_{'0' * 48}" if has_token else ""
     url = "https://bench.example.com"
     added = {"name": name, "url": url}

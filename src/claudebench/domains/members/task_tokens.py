@@ -45,6 +45,7 @@ class TaskTokens:
     key: Callable[[str], bytes]
 
     def issue(self, identity: Identity) -> str:
+        """Return the token `cbt_MEMBER_CONTENT_SIGNATURE`, whose content is the identity as Base64 JSON."""
         content = urlsafe_b64encode(msgspec.json.encode(identity)).decode().rstrip("=")
         return f"{TASK_PREFIX}{identity.member}_{content}_{self._sign(identity.member, content)}"
 

@@ -41,6 +41,7 @@ async def list_circuits(
 
 
 def _circuit_info(status: CircuitStatus) -> model.CircuitInfo:
+    """Convert a stored circuit for a reply. An open one includes the time until it admits a trial call."""
     is_open = status.state is CircuitState.OPEN
     return model.CircuitInfo(
         circuit=status.name,
@@ -78,6 +79,7 @@ async def _check_circuit(name: str, context: Context, service: ResilienceService
     if name == STORE:
         raise Conflict("the circuit 'store' is the connection to the store; it closes as soon as the store replies")
     breakers = {command: enforcer.policy.breaker for command, enforcer in service.enforcers.items()}
+    # A circuit is named after its command, unless its breaker has a key, which several commands can share.
     names = {breaker.key or command for command, breaker in breakers.items() if breaker}
     if name in names:
         return name

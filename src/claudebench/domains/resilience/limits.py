@@ -58,8 +58,8 @@ class LimitOverrides:
 
     connection: Connection
     service: ResilienceService
-    read_at_s: float = field(default_factory=monotonic)
-    _version: str = ""
+    read_at_s: float = field(default_factory=monotonic)  # when the last successful poll began
+    _version: str = ""  # of the applied limits; the store changes it whenever a limit is set
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def set(self, workspace: str, command: str, rate: str, burst: int = 0, *, shared: bool = False) -> None:
@@ -108,6 +108,7 @@ class LimitOverrides:
         await every(READ_EVERY_S, self._poll, self.connection.idle.sleep)
 
     async def _poll(self) -> None:
+        """Refresh the limits, and record the time, from which the health check sees how stale they may be."""
         began_s = monotonic()
         await self.refresh()
         self.read_at_s = began_s
@@ -132,6 +133,7 @@ def _check_command(name: str, service: ResilienceService) -> str:
 
 
 def _command_limits(enforcer: PolicyEnforcer, workspace: str) -> model.CommandLimits:
+    """Return the rate limits in force for one command in a workspace, and its most refused callers there."""
     is_set = workspace in enforcer.demands.overrides
     refused = [
         (caller, count) for (name, caller), count in enforcer.refusals.callers.most_common() if name == workspace
