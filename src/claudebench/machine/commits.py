@@ -144,6 +144,7 @@ class CommittedFiles:
         return commit if isinstance(commit, Commit) else None
 
     def _find_blob(self, commit: Commit | None, path: str) -> str:
+        """Return a path's object id in a commit, or '' if there is no commit or it lacks the path."""
         if not commit:
             return ""
         try:

@@ -36,7 +36,7 @@ TCP_STATE = (getattr(socket, "TCP_INFO"), b"\x01") if hasattr(socket, "TCP_INFO"
 PROC_FILES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 OVERFLOW_USER_FILE = Path("/proc/sys/kernel/overflowuid")
 OVERFLOW_USER = 65_534
-_thread = threading.local()
+_thread = threading.local()  # `netlink` is the thread's socket; `has_sock_diag` is set once a query has worked
 
 
 class Endpoint(NamedTuple):
@@ -166,6 +166,7 @@ def _find_owner(connection: ConnectedSocket) -> SocketOwner | None:
         return None
     if hasattr(socket, "AF_NETLINK"):
         return _query_kernel(peer, local)
+    # On macOS, only this user's processes are visible. Any inode but 0 marks the socket as open.
     return SocketOwner(ESTABLISHED, os.geteuid() if _find_process(peer, local) else UNKNOWN_USER, inode=1)
 
 
@@ -181,6 +182,7 @@ def _family(endpoint: Endpoint) -> socket.AddressFamily:
 
 
 def _is_closed(connection: ConnectedSocket) -> bool:
+    """Return whether the kernel reports this end's TCP state as closed. Always False without TCP_INFO."""
     option = getattr(socket, "TCP_INFO", None)
     return option is not None and connection.getsockopt(socket.IPPROTO_TCP, option, 1) == CLOSED
 

@@ -175,7 +175,11 @@ def _find_test_group(pyproject: str, *table: str) -> str:
 
 
 def _build_venv_setup(files: dict[str, str], extra: str, group: str, *, needs_pytest: bool) -> str:
-    """Return a shell command that creates `.venv` and installs the project with its test dependencies."""
+    """Return a shell command that creates `.venv` and installs the project with its test dependencies.
+
+    `files` has the project files' text by name. `extra` and `group` name the optional dependencies and the dependency
+    group for tests in pyproject.toml, or are ''.
+    """
     pyproject = files.get("pyproject.toml", "")
     arguments = []
     if "setup.py" in files or _find_value(pyproject, "build-system") or _find_value(pyproject, "project", "name"):

@@ -151,6 +151,8 @@ def find_workspace(directory: Path | str) -> str:
     """Return the workspace of an absolute path, '' outside a repository. Invalid files in the directory are ignored.
 
     It reads files and may wait for a lock, so an event loop should call it in a thread.
+
+    The first call for a repository records it in `workspaces.json` as the name's owner.
     """
     repository = find_repository(directory)
     return _choose_workspace(repository).name if repository else ""
