@@ -195,6 +195,7 @@ def _is_reachable(git_dir: bytes, commit: bytes, *, start: bytes) -> bool:
 
 
 def _parse_reflog(reflog: bytes) -> list[ReflogEntry]:
+    """Parse a reflog's well-formed lines, oldest first."""
     return [ReflogEntry(match.group(), *match.groups()) for match in _REFLOG_LINE.finditer(reflog)]
 
 

@@ -358,6 +358,7 @@ class Journal:
 
         The last version of a recently deleted file is removed only if the disk is full.
         """
+        # SQLite takes `old_content` from the row with the highest id. Only hard links have such long content ids.
         query = f"SELECT old_content, max(id) FROM changes WHERE length(old_content) > {HASH_BYTES} GROUP BY path"
         last_version_inodes = {_inode_of(content) for content, _ in self.run(query)}
         # A link takes up space only after the original file was deleted. Its ctime is the time of that deletion.

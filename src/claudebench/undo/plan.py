@@ -230,6 +230,7 @@ class UndoPlanner:
             step.detail = risk
 
         holder = self._lease_holders.get(os.fsdecode(path))
+        # A lease holder is an agent session that is editing the file now.
         if holder and holder not in self._selected_sessions and current != ABSENT:
             step.skip(f"{holder} is changing it; repeat the undo when it has finished")
         elif risk and not self.only:

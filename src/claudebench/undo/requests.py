@@ -171,6 +171,7 @@ class UndoRequests:
             yield from self._scan_for(call)
         del self._authors.running[token]
         if not is_late:
+            # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
             self._authors.confirm(call, since_s if has_run else time())
         self._journal.update_call(call.id, running=None)
 
@@ -376,7 +377,11 @@ class UndoRequests:
         yield from self._journal.expire()
 
     def _scan(self, workspace: str, roots: list[bytes]) -> Iterator[None]:
-        """Return a scan of `roots` that records unattributed changes under `workspace`."""
+        """Return a scan of `roots` that records unattributed changes under `workspace`.
+
+        The scan advances only while it is iterated. Unattributed changes are those that no running tool call can have
+        made.
+        """
         self._authors.begin_scan(workspace, roots)
         return self._scanner.scan(roots)
 

@@ -47,7 +47,7 @@ class Scanner:
         self._data_dir = os.fsencode(os.path.dirname(journal.folder))
         self._pending: dict[bytes, int] = {}  # path to visit -> the number of the earliest scan that needs it
         self._scan_count = 0
-        self._has_room = True
+        self._has_room = True  # whether unchanged files still fitted into the journal at the last scan
         self.roots: set[bytes] = {path for (path,) in journal.run("SELECT path FROM roots")}
         self.watcher = TreeWatcher()
 
@@ -168,8 +168,8 @@ class Scanner:
         self.roots.add(root)
         self._journal.run("REPLACE INTO roots VALUES (?, ?)", (root, time()))
         if self._journal.get(root).version == ABSENT and os.path.isdir(root):
-            self._journal.put(root, 0, FileVersion(os.lstat(root).st_mode, UNSAVED))
-            self._pending[root] = 0
+            self._journal.put(root, 0, FileVersion(os.lstat(root).st_mode, UNSAVED))  # a directory not listed yet
+            self._pending[root] = 0  # with the number 0, every scan of this root visits it
 
     def _visit(self, path: bytes, share: float) -> bool:
         """Update one path in the journal, and return whether it is a directory whose entries must be scanned.
@@ -257,6 +257,7 @@ class Scanner:
         return files
 
     def _is_ignored(self, path: bytes) -> bool:
+        """Return whether a path is never recorded: git's lock files, caches, and ClaudeBench's own data directory."""
         is_git_lock = path.endswith(b".lock") and b"/.git/" in path
         return is_git_lock or os.path.basename(path) in IGNORED or path == self._data_dir
 

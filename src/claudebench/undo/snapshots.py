@@ -66,14 +66,14 @@ class Snapshots:
         self.failure = ""  # why the process last failed
         self.failed_s = 0.0  # the monotonic time of that failure
         self.pid = 0  # 0 while no process is running
-        self._open: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and agent, oldest first
+        self._open_calls: dict[tuple[str, str], list[OpenCall]] = {}  # by workspace and agent, oldest first
         self._tokens: set[str] = set()  # of the calls whose end the process has not confirmed
-        self._waiting: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}  # request id -> (message, reply)
+        self._unanswered: dict[int, tuple[bytes, asyncio.Future[Any]]] = {}  # request id -> (message, reply)
         self._request_ids = count(1)
         self._has_work = asyncio.Event()
         self._stdin: asyncio.StreamWriter | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._is_active = False
+        self._is_active = False  # whether `run` is running
 
     def prepare(self, workspace: str, directory: str) -> None:
         """Begin the first snapshot of the checkout in which a session starts."""
@@ -102,7 +102,7 @@ class Snapshots:
                 reply = self._send("begin", token, start, scan_until_s)
                 call = OpenCall(key, start, token, reply)
                 call.timer = loop.call_later(CALL_MAX_S, lambda: self._end(call, is_late=True))
-                self._open.setdefault((start.workspace, start.agent), []).append(call)
+                self._open_calls.setdefault((start.workspace, start.agent), []).append(call)
                 self._tokens.add(token)
                 saved: CallSnapshot = _result_or_raise(await asyncio.shield(call.saved))
                 return saved
@@ -113,13 +113,14 @@ class Snapshots:
 
     def list_open(self, workspace: str, agent: str) -> list[OpenCall]:
         """Return an agent's calls that have not ended yet, oldest first."""
-        return [*self._open.get((workspace, agent), ())]
+        return [*self._open_calls.get((workspace, agent), ())]
 
     def end(self, workspace: str, agent: str, key: str = "", ran_ms: float = 0, **options: bool) -> None:
         """End an agent's newest call with this key. The scan for its changes runs in the background.
 
-        Without a key, all the agent's calls are ended, by default with `is_late`. `ran_ms` is how long the tool ran.
-        `options` are passed to `UndoRequests.end`.
+        Without a key, all the agent's calls are ended, by default with `is_late`: they may have ended long ago, so the
+        user may have made some of the changes. `ran_ms` is how long the tool ran. `options` are passed to
+        `UndoRequests.end`.
         """
         calls = self.list_open(workspace, agent)
         if key:
@@ -158,7 +159,7 @@ class Snapshots:
                     self._fail_waiting()
                     was_killed = exit_code < 0
                     await asyncio.sleep(0 if was_killed else RESTART_AFTER_S)
-                elif self._waiting:  # these requests arrived while the idle process was exiting
+                elif self._unanswered:  # these requests arrived while the idle process was exiting
                     self._has_work.set()
         finally:
             self._is_active = False
@@ -167,28 +168,29 @@ class Snapshots:
 
     def _send(self, name: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
         """Send a request, or queue it until the process starts. The returned future's result may be an error object."""
-        if not self._is_active or len(self._waiting) >= WAITING_MAX:
+        if not self._is_active or len(self._unanswered) >= WAITING_MAX:
             raise Unavailable("the snapshot process is busy; repeat the call", reason="undo")
         request_id = next(self._request_ids)
         reply = asyncio.get_running_loop().create_future()
         message = _encode_message((request_id, name, arguments, options))
-        self._waiting[request_id] = (message, reply)
+        self._unanswered[request_id] = (message, reply)
         self._has_work.set()
         if self._stdin and not self._stdin.is_closing():
             self._stdin.write(message)
         return reply
 
     async def _prepare(self, workspace: str, directory: str) -> None:
+        """Request a background scan of a directory's checkout. Outside a repository, do not start the process."""
         if await asyncio.to_thread(find_repository, directory):
             await self.request("prepare", workspace, directory)
 
     def _end(self, call: OpenCall, **options: float) -> None:
         """Remove a call from the open calls, and start the scan for its changes."""
         owner = (call.start.workspace, call.start.agent)
-        calls = self._open[owner]
+        calls = self._open_calls[owner]
         calls.remove(call)
         if not calls:
-            del self._open[owner]
+            del self._open_calls[owner]
         assert call.timer
         call.timer.cancel()
         self._start_task(self.on_end(call.start, self._scan_after(call, options)))
@@ -216,7 +218,11 @@ class Snapshots:
         task.add_done_callback(self._tasks.discard)
 
     async def _run_process(self) -> int:
-        """Run one snapshot process until it exits, and return its exit code, which is negative for a signal."""
+        """Run one snapshot process until it exits, and return its exit code, which is negative for a signal.
+
+        The process first receives its settings, the running calls' tokens and all unanswered requests. If it fails, the
+        last line of its error output is kept in `failure`.
+        """
         command = (sys.executable, "-P", "-m", "claudebench.undo.process")
         process = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, start_new_session=True
@@ -227,7 +233,7 @@ class Snapshots:
             self.pid = process.pid
             self._stdin = process.stdin
             self._stdin.write(_encode_message((self.folder, self.limits, self._tokens)))
-            self._stdin.writelines(message for message, _ in self._waiting.values())
+            self._stdin.writelines(message for message, _ in self._unanswered.values())
             with suppress(EOFError):  # the process has exited
                 await self._read_replies(process.stdout)
                 process.kill()  # it hangs
@@ -247,23 +253,23 @@ class Snapshots:
     async def _read_replies(self, output: asyncio.StreamReader) -> None:
         """Deliver replies to the waiting requests. Returns only if the process hangs; raises EOFError if it exits."""
         while True:
-            oldest_request_id = next(iter(self._waiting), None)
+            oldest_request_id = next(iter(self._unanswered), None)
             try:
                 async with asyncio.timeout(SILENT_MAX_S):
                     length = int.from_bytes(await output.readexactly(4))
             except TimeoutError:
-                if oldest_request_id in self._waiting:
+                if oldest_request_id in self._unanswered:
                     return
                 continue
             request_id, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
-            _, reply = self._waiting.pop(request_id)
+            _, reply = self._unanswered.pop(request_id)
             reply.set_result(result)
 
     def _fail_waiting(self) -> None:
         """Answer all waiting requests with an `Unavailable` error."""
         message = f"the snapshot process has ended: {self.failure}"
-        while self._waiting:
-            _, (_, reply) = self._waiting.popitem()
+        while self._unanswered:
+            _, (_, reply) = self._unanswered.popitem()
             reply.set_result(Unavailable(message, outcome="unknown", reason="undo"))
 
 
