@@ -33,31 +33,29 @@ GUARANTEES: Final = {
         DeliveryGuarantee(
             "partition-order", "Events of one partition are handled in the order in which they were written."
         ),
-        DeliveryGuarantee("one-of-a-group", "Of the processes that serve a group one handles an event, not each."),
+        DeliveryGuarantee("one-of-a-group", "Only one process of a consumer group handles each event."),
+        DeliveryGuarantee("clean-handover", "No event is lost or repeated when a process joins or stops cleanly."),
         DeliveryGuarantee(
-            "clean-handover", "A process that ends in order, and one that joins, cost no event and double none."
-        ),
-        DeliveryGuarantee(
-            "dead-letters", "What a handler fails at for good is a dead letter, and the next event goes on."
+            "dead-letters", "An event that fails permanently becomes a dead letter, and delivery continues."
         ),
         DeliveryGuarantee("back-pressure", "A subscriber that hangs slows no writer and no other subscriber."),
-        DeliveryGuarantee("bounded-memory", "What waits for a subscriber that hangs is bounded in each process."),
-        DeliveryGuarantee("effect-once", "An effect that is written with the mark happens at most once."),
-        DeliveryGuarantee("fenced", "Who was taken for dead, and wakes, can mark and commit nothing any more."),
-        DeliveryGuarantee("at-least-once", "Every event is handled, whoever is killed meanwhile.", ALL - {DISTRIBUTED}),
+        DeliveryGuarantee("bounded-memory", "A hung subscriber's buffer is bounded in each process."),
+        DeliveryGuarantee("effect-once", "An exactly-once effect is never applied twice."),
+        DeliveryGuarantee("fenced", "A consumer that resumes after its lease has expired cannot commit."),
+        DeliveryGuarantee("at-least-once", "Every event is handled, even if a process is killed.", ALL - {DISTRIBUTED}),
         DeliveryGuarantee(
-            "at-most-once", "No handler sees an event twice, whoever is killed meanwhile.", frozenset({DISTRIBUTED})
+            "at-most-once", "No handler sees an event twice, even if a process is killed.", frozenset({DISTRIBUTED})
         ),
         DeliveryGuarantee("retries", "A handler that fails is tried again.", ALL - {DISTRIBUTED}),
         DeliveryGuarantee(
-            "catches-up", "What was written while no process was there is delivered.", ALL - {DISTRIBUTED}
+            "catches-up", "Events written while no consumer ran are delivered later.", ALL - {DISTRIBUTED}
         ),
         DeliveryGuarantee(
             "log-order", "A group sees all events in the order of the whole log.", frozenset({CENTRALIZED})
         ),
         DeliveryGuarantee(
             "no-single-reader",
-            "When a process is killed, the others go on with theirs without a pause.",
+            "When a process is killed, the others continue without a pause.",
             ALL - {CENTRALIZED},
         ),
     )

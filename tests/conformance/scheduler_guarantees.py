@@ -12,15 +12,13 @@ GUARANTEES: Final = {
         DeliveryGuarantee("one-worker", "Each task goes to one worker."),
         DeliveryGuarantee("roles", "A worker gets only tasks whose type and roles it has."),
         DeliveryGuarantee("capacity", "No worker holds more tasks than its capacity."),
-        DeliveryGuarantee(
-            "dead-worker", "The tasks of a dead worker go to others, those that it had not started, too."
-        ),
+        DeliveryGuarantee("dead-worker", "A dead worker's tasks go to other workers, including unstarted tasks."),
         DeliveryGuarantee("leaving", "A task never fails because workers left before they had started it."),
         DeliveryGuarantee("fenced-worker", "A worker that lost a task cannot complete it."),
-        DeliveryGuarantee("joining", "A worker that joins gets a part of the tasks that wait for others."),
+        DeliveryGuarantee("joining", "A worker that joins gets a share of other workers' waiting tasks."),
         DeliveryGuarantee("ignored", "A task that its worker does not start goes to another one."),
         DeliveryGuarantee("sessions", "An agent session gets a task when its user asks for one."),
-        DeliveryGuarantee("overruled", "People can assign, cancel and delete each task that no worker has started."),
+        DeliveryGuarantee("overruled", "Users can assign, cancel and delete each task that no worker has started."),
         DeliveryGuarantee("switching", "After a switchover, every waiting task can be claimed at once."),
         DeliveryGuarantee("fenced-server", "A server that missed a new leader or a switchover cannot assign tasks."),
         DeliveryGuarantee(

@@ -27,9 +27,9 @@ def reads_input(command: ShellCommand) -> bool:
 class RuleException(CommandMatch, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Commands that a rule does not apply to. All keys of `[[rule.command]]` can describe them.
 
-    An exception covers no command that another program runs, such as `sudo`, unless `wrapped` names that program. The
-    same holds for `variables` and those that the line sets for the command. With `words`, it covers no command that
-    reads a file or the output of another command, such as `psql shop < drop.sql`, and none after
+    An exception covers no command that another program runs, such as `sudo`, unless `wrapped` names that program.
+    It covers a command with a variable, such as `A=1 make`, only if `variables` names it. With `words`, it covers no
+    command that reads a file or another command's output, such as `psql shop < drop.sql`, and none after
     `kubectl config use-context`.
     """
 
