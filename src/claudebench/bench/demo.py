@@ -89,6 +89,7 @@ class Demo:
         project.environment["CLAUDEBENCH_URL"] = url
 
     async def run(self) -> dict[str, Any]:
+        """Import the backlog, let the agents do it, merge their work, and return the result of `_verify_main`."""
         self._run_command("cat todo.md")
         self._run_command("claudebench task import todo.md")
         await self._start_worker()
@@ -103,6 +104,7 @@ class Demo:
         return self._verify_main()
 
     async def _work(self) -> None:
+        """Show the five scenes in order, and wait until the worker has exited."""
         await self._wait_for("journal", id="t-2")  # it has begun without the change of t-1
         self._show("\n1. Two agents change the same line. The second one gets the conflict back and resolves it.")
         await self._finish("t-1", "landed")
@@ -136,7 +138,7 @@ class Demo:
 
     async def _finish(self, task: str, *events: str) -> None:
         """Let a task's agent exit, then wait for each of the worker's events and show it."""
-        (self._project.folder / task).touch()
+        (self._project.folder / task).touch()  # the scripted agent waits for this file
         for event in events:
             self._show_event(task, event, (await self._wait_for("events", id=task, event=event))["text"])
 
@@ -144,7 +146,10 @@ class Demo:
         self._show(fill(text, WIDTH, initial_indent=f"  {task}  {event:<14}", subsequent_indent=" " * 21))
 
     async def _wait_for(self, name: str, **fields: str) -> dict[str, Any]:
-        """Wait for the first entry with these fields in the file `journal` or `events`, and return it."""
+        """Wait for the first entry with these fields in the file `journal` or `events`, and return it.
+
+        The agents write a line to `journal` for each run. `events` has the worker's JSON output.
+        """
 
         def find() -> list[dict[str, Any]]:
             return [entry for entry in self._project.read(name) if fields.items() <= entry.items()]
@@ -156,17 +161,20 @@ class Demo:
         return find()[0]
 
     def _run_command(self, line: str) -> None:
+        """Show a command line, run it in the scratch repository, and show its output."""
         self._show(f"\n$ {line}")
         printed = self._project.shell(line.replace("claudebench", shlex.join(CLAUDEBENCH)))
         self._show(indent(printed.expandtabs(), "  "))
 
     def _verify_main(self) -> dict[str, Any]:
+        """Check that `main` has one passing commit per task and all that the agents wrote. Return the demo's result."""
         project = self._project
-        commits = project.find_commits("main")[1:]
+        commits = project.find_commits("main")[1:]  # without the initial commit
         _require([task for _, task in commits] == [f"t-{n}" for n in range(1, 7)], "main lacks one commit per task")
         _require(all(project.passes_check(commit) for commit, _ in commits), "a commit of main fails the check")
         for run in project.read("journal"):
             for name, text in run["written"].items():
+                # The agent of "Format prices" has since fixed this deliberate bug.
                 is_kept = text.replace("/ 10:", "/ 100:") in (project.top / name).read_text()
                 _require(is_kept, f"the work of {run['id']} on {name} is not in the checkout")
         self._show("\nmain is green: it has one commit for each task, each passes the check, and no work was lost.")

@@ -27,6 +27,7 @@ def wait_for_parent() -> None:
 
 
 def _kill_later(folder: str) -> None:
+    """Wait for the parent's end, then kill every process that has `folder` in its directory or command line."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl+C in the terminal, after which the parent cleans up
     wait_for_parent()
     for process in psutil.process_iter():

@@ -87,6 +87,7 @@ class HttpLoadConnection(LoadConnection):
         self._parts.append(part)
 
     def on_message_complete(self) -> None:
+        """Pass a complete response to the scenario. An error status is wrapped, so that the scenario rejects it."""
         body = b"".join(self._parts)
         self._parts.clear()
         if self._parser.get_status_code() != OK:
@@ -109,6 +110,7 @@ class StoreLoadConnection(LoadConnection):
 
 
 def store_scenario(stats: LoadStats) -> Scenario[None]:
+    """Call the store's create script directly until the time is up, timing and checking each reply."""
     command = pack_command(task_create_command(stats.workspace))
     while stats.is_running():
         started = perf_counter_ns()
@@ -142,6 +144,7 @@ async def run_load(options: argparse.Namespace) -> dict[str, Any]:
 def _connection_factories(
     options: argparse.Namespace, encoder: RequestEncoder, stats: LoadStats
 ) -> list[Callable[[], LoadConnection]]:
+    """Return a factory for each connection: to the store with `--store`, else to the server with its scenario."""
     if options.store:
         return [lambda: StoreLoadConnection(store_scenario(stats))] * options.connections
     scenario = (SCENARIOS | CALL_SCENARIOS)[options.scenario]
@@ -150,6 +153,7 @@ def _connection_factories(
 
 
 async def _run(options: argparse.Namespace, factories: list[Callable[[], LoadConnection]]) -> None:
+    """Open all connections, and wait until their scenarios have ended."""
     protocols = await asyncio.gather(*(_connect(options, factory) for factory in factories))
     async with asyncio.timeout(options.seconds + REPLY_TIMEOUT_S):
         await asyncio.gather(*(protocol.done for protocol in protocols))

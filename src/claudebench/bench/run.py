@@ -162,6 +162,7 @@ class BenchmarkRun:
     progress: Progress
     machine: Machine = field(default_factory=describe_machine)
     limit_tool: str = field(default_factory=lambda: _find_benchmark_tool() or "built-in")
+    # For each round, by row name; the current round is last.
     results: list[dict[str, Measurements]] = field(default_factory=list)
     wrong_answers: list[str] = field(default_factory=list)
 
@@ -186,8 +187,8 @@ class BenchmarkRound:
 
     bench: BenchmarkRun
     number: int
-    bar: Any
-    folder: Path
+    bar: Any  # the id of the progress bar
+    folder: Path  # temporary, for the servers' data
 
     async def run(self) -> None:
         if {STORE_LIMIT, *LOAD_ROWS, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY} & set(self.bench.rows):
@@ -197,6 +198,7 @@ class BenchmarkRound:
             await self._measure_starts()
 
     async def _measure_loaded(self, server: Server) -> None:
+        """Measure the selected rows on one server: idle memory, the store's limit, each load, and memory afterwards."""
         if IDLE_MEMORY in self.bench.rows:
             await asyncio.sleep(SETTLED_AFTER_S)
             self._save(IDLE_MEMORY, {"mb": server_usage(server).mb})
@@ -210,11 +212,13 @@ class BenchmarkRound:
             self._save(FLOODED_MEMORY, {"mb": server_usage(server).mb})
 
     async def _measure_row(self, server: Server, row: BenchmarkRow) -> None:
+        """Run and save one row. `STORE_LIMIT` must come first in a round, because other rates are divided by it."""
         self._show_progress(row)
         workspace = f"row-{ROWS.index(row)}"
         if row.stored_tasks:
             await asyncio.to_thread(_store_tasks, server, workspace, row.stored_tasks)
-        if row in (CREATE, PRE_TOOL):  # so that the second process of the record has started, as under a longer load
+        # Warm up: under sustained load, the server starts a second process for the SQL record.
+        if row in (CREATE, PRE_TOOL):
             await measure_load(server, row, f"{workspace}-warm-up", self.bench.seconds)
         if row is STORE_LIMIT:
             measurements, error = await self._measure_limit(server)
@@ -237,6 +241,7 @@ class BenchmarkRound:
         if tool == "built-in":
             measurements, error = await run_load_process(64, seconds, "--store", str(_store_socket(server)))
         else:
+            # The tool takes a number of calls, not a duration, so estimate it from the first round.
             rate = self.bench.results[0].get(STORE_LIMIT.name, {}).get("rate", FIRST_LIMIT_GUESS)
             measurements = await run_redis_benchmark(tool, _store_socket(server), int(rate * seconds))
             error = ""
@@ -244,6 +249,7 @@ class BenchmarkRound:
         return measurements | {"storeUs": store_us}, error
 
     async def _measure_starts(self) -> None:
+        """Time a server's start with an empty store, fill the store, and time a second start."""
         server = Server(self.folder / "restarted")
         for row in (EMPTY_START, STORED_START):
             self._show_progress(row)
@@ -260,6 +266,7 @@ class BenchmarkRound:
         self.bench.progress.update(self.bar, description=f"round {self.number}/{self.bench.rounds} · {row.name}")
 
     def _save(self, row: BenchmarkRow, measurements: Measurements) -> None:
+        """Store a row's result for this round and advance the progress bar, unless the row was not selected."""
         if row in self.bench.rows:
             self.bench.results[-1][row.name] = {name: round(value, 3) for name, value in measurements.items()}
             self.bench.progress.advance(self.bar)
@@ -433,6 +440,7 @@ def flood(url: str) -> None:
 
 
 def _send_repeatedly(address: tuple[str, int], start: bytes, data: bytes, times: int) -> None:
+    """Send `start` once and `data` many times. It is no error if the server closes the connection meanwhile."""
     with suppress(OSError), socket.create_connection(address, timeout=FLOOD_TIMEOUT_S) as connection:
         connection.sendall(start)
         for _ in range(times):
@@ -441,6 +449,7 @@ def _send_repeatedly(address: tuple[str, int], start: bytes, data: bytes, times:
 
 
 async def _run_process(*command: str, stdin: bytes = b"") -> str:
+    """Run a program and return its output. Raise BenchFailed if it fails, and kill it if this call is cancelled."""
     process = await asyncio.create_subprocess_exec(
         *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
@@ -463,6 +472,7 @@ def _store_tasks(server: Server, workspace: str, count: int) -> None:
 
 
 def _store_socket(server: Server) -> Path:
+    """Return the socket of a server's own store, which the server writes into its lock file."""
     return Path(jsonlib.loads((server.data_dir / "lock").read_text())["store"]["socket"])
 
 

@@ -114,11 +114,12 @@ class LoadStats:
         self.workspace = workspace
         self.warmup_until_ns = self.started_ns + int(warmup_s * 1e9)
         self.until_ns = self.warmup_until_ns + int(seconds * 1e9)
-        self.samples: list[int] = []
+        self.samples: list[int] = []  # durations of operations, in nanoseconds
         self.requests = 0
-        self.unrecorded = 0
+        self.unrecorded = 0  # tool calls that the guard allowed with `recorded: false`
         self.list_params: dict[str, Any] = {}
         self.expected_page: list[str] = []
+        # These sets contain (workspace, id). `emitted` is for events, the others are for tasks.
         self.created: set[tuple[str, str]] = set()
         self.claimed: set[tuple[str, str]] = set()
         self.completed: set[tuple[str, str]] = set()
@@ -152,6 +153,7 @@ class RequestEncoder:
         return f"GET {path}{self._request_line_end}\r\n".encode()
 
     def _head(self, workspace: str) -> bytes:
+        """Build and cache the head of a workspace's requests, up to the value of Content-Length."""
         request_line = f"POST /w/{workspace}/rpc{self._request_line_end}"
         head = f"{request_line}Content-Type: application/json\r\nContent-Length: ".encode()
         self._heads[workspace] = head
@@ -226,6 +228,7 @@ def flow(session: ScenarioSession) -> Scenario[None]:
 
 
 def _run_flow(session: ScenarioSession, stats: LoadStats, worker: str) -> Scenario[None]:
+    """Create a task, claim one and complete it. Each worker creates before it claims, so a task must be free."""
     workspace = stats.workspace
     task = yield from session.call(_CREATE_REPLY, workspace, "task.create", text=f"a task created by {worker}")
     add_unique(stats.created, workspace, task.id, "created")

@@ -30,7 +30,7 @@ class ScratchProject:
     def __init__(self, folder: Path, check: str, files: Mapping[str, str], script: Mapping[str, object]) -> None:
         self.folder = folder
         self.check = check
-        self.top = folder / "shop"
+        self.top = folder / "shop"  # the root of the repository
         self.environment = {
             **{name: value for name, value in isolated_environment(folder).items() if not name.startswith("GIT_")},
             **OWN_IDENTITY,

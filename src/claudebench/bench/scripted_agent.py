@@ -55,7 +55,7 @@ def main(folder: Path) -> None:
         content = path.read_text() if path.exists() else ""
         if feedback == "conflict":
             content = MARKERS.sub("", content)
-        elif feedback:
+        elif feedback:  # the check has failed
             content = content.replace(text, repaired)
         if addition not in content and repaired not in content:
             content += addition

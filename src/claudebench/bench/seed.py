@@ -43,7 +43,8 @@ def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: st
     """Return the command that creates a task without a queue limit. `role` is the role that the task requires."""
     text = text or f"Fix issue {n} of connection 0 in the parser module"
     task = task_to_create(TaskCreateRequest(text=text, priority=priority, requires=[role] if role else []))
-    return script_command(CREATE, workspace, NO_QUEUE_LIMIT, 1, _pack(task))
+    priority_aging = 1
+    return script_command(CREATE, workspace, NO_QUEUE_LIMIT, priority_aging, _pack(task))
 
 
 def task_status_command(workspace: str, n: int, status: str, instance: str = "") -> StoreCommand:
@@ -144,15 +145,15 @@ def instance_register_command(workspace: str, instance: str, capacity: int = 1) 
         REGISTER.sha,
         1,
         prefix(workspace),
-        "",
+        "",  # given_ms
         instance,
-        "",
-        b"{}",
-        ",",
+        "",  # meta
+        b"{}",  # doc
+        ",",  # roles
         capacity,
-        3_600_000,
-        3_600_000,
-        "",
+        3_600_000,  # dead_after_ms
+        3_600_000,  # heartbeat_timeout_ms
+        "",  # boot_id
     )
 
 
@@ -160,4 +161,4 @@ def task_denial_commands(workspace: str, numbers: Iterable[int], instance: str) 
     """Return commands that assign tasks to an instance and take them away, so that it cannot claim them again."""
     for n in numbers:
         yield script_command(ASSIGN, workspace, n, instance)
-        yield script_command(UNASSIGN, workspace, n, "", 1)
+        yield script_command(UNASSIGN, workspace, n, "", 1)  # 1: deny it to its holder

@@ -48,7 +48,7 @@ async def measure_circuit(fleet: DrillFleet) -> RecoveryRow:
 
 
 async def _pay(client: RawClient, *, is_service_down: bool) -> str:
-    """Return `paid` or the reason of the error."""
+    """Call `drill.pay`, which fails if `is_service_down`. Return `paid`, or the error's reason, such as `circuit`."""
     try:
         return str(await client.call("drill.pay", is_service_down=is_service_down))
     except OUTAGES as error:

@@ -51,8 +51,8 @@ class Contenders:
     terms: list[int] = field(default_factory=list)
 
     async def run(self, name: str) -> None:
-        """Take turns with the others until `is_over`."""
-        held_term = 0  # the term of a lock that was not released, which its holder gets again
+        """Compete for the lock and vote as the instance `name`, once in each turn, until `is_over`."""
+        held_term = 0  # of the lock that we kept; acquiring it again returns the same term, which is no new grant
         for turn in count(1):
             if self.is_over:
                 return
@@ -91,6 +91,7 @@ class Contenders:
         while not self.is_over:
             session = secrets.token_hex(8)
             for _ in range(SESSION_TURNS):
+                # The name depends on the time, so that all agents want the same file in a turn.
                 file = {"file_path": f"/srv/drill/{int(time() / TURN_S)}.py", "content": ""}
                 await self._send_hook("PreToolUse", session, tool_name="Write", tool_input=file)
                 await asyncio.sleep(TURN_S)

@@ -33,7 +33,7 @@ class LoggedEvent(NamedTuple):
     def worker(self) -> str:
         """The name of the worker that an event of a task or an instance is about."""
         instance: str = self.payload.get("assignedTo") or self.payload.get("from") or self.payload.get("instanceId", "")
-        return instance.partition("-")[0]
+        return instance.partition("-")[0]  # a worker appends `-` and a suffix to its name
 
 
 @dataclass(frozen=True)

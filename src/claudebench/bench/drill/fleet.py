@@ -128,8 +128,8 @@ class DrillFleet:
     servers: list[DrillProcess[Server]] = field(default_factory=list)
     workers: list[DrillProcess[WorkerProcess]] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
-    _failing: set[AnyMember] = field(default_factory=set)
-    _clients: list[AsyncClient] = field(default_factory=list)
+    _failing: set[AnyMember] = field(default_factory=set)  # processes with a fault in progress
+    _clients: list[AsyncClient] = field(default_factory=list)  # one per server; `call` uses the first
 
     async def __aenter__(self) -> Self:
         self._stack = AsyncExitStack()
@@ -144,6 +144,7 @@ class DrillFleet:
         await self._stack.aclose()
 
     async def _start(self) -> None:
+        """Start the store, servers and workers, and wait until all workers are registered. `_stack` ends them later."""
         _forks.set_forkserver_preload([run_worker.__module__])
         end_with_this_process(self.folder)
         store = STORE_TYPES[self.plan.store](self.folder / "store")
@@ -173,6 +174,7 @@ class DrillFleet:
         await eventually(self._all_workers_registered, PATIENCE_S)
 
     async def _start_server(self, server: DrillProcess[Server]) -> None:
+        """Start a server, point the other servers' link at its port, and add a client for `call`."""
         await server.process.start()
         self._stack.push_async_callback(server.process.kill)
         server.link_from_peers.target = server.process.port
@@ -184,6 +186,7 @@ class DrillFleet:
         return len(instances) >= self.plan.workers
 
     async def _create_server(self, name: str) -> DrillProcess[Server]:
+        """Configure a server without starting it. Its links are proxies that the drill can cut or delay."""
         to_store = await self._stack.enter_async_context(faults.Link())
         store = self.store.process
         from_peers = await self._stack.enter_async_context(faults.Link())
@@ -220,7 +223,7 @@ class DrillFleet:
                     await asyncio.sleep(RETRY_S)
 
     async def inject(self, fault: Fault, report: Callable[[str], None]) -> None:
-        """Make a process fail for the duration of the fault, and report which one.
+        """Make a process fail for the duration of the fault, report which one, and add the fault to `injected`.
 
         Raises:
             AssertionError: no suitable process was healthy within five minutes.

@@ -78,6 +78,7 @@ def render(result: DrillResult) -> str:
 
 
 def _cards(result: DrillResult) -> str:
+    """Return the HTML tiles with the drill's key figures."""
     percentiles = p50_and_p99(result.takeovers_s)
     cards = {
         "tasks completed exactly once": f"{result.done_once:,} of {len(result.log.acknowledged):,}",
@@ -118,6 +119,7 @@ def _timeline(result: DrillResult) -> str:
 
 
 def _lane_order(fault: InjectedFault) -> tuple[int, int]:
+    """Return the sort key of a fault's timeline lane, from a process name such as `worker 3`."""
     kind, _, number = fault.victim.partition(" ")
     return ("store", "etcd", "server", "worker").index(kind), int(number or 0)
 
@@ -145,6 +147,7 @@ def _throughput(result: DrillResult, scale: float) -> Iterator[str]:
 
 
 def _bar(fault: InjectedFault, began_s: float, scale: float, top: float) -> str:
+    """Return a fault's SVG bar. `began_s` is the drill's start, and `scale` is in pixels per second."""
     x = LABEL_WIDTH + (fault.began_s - began_s) * scale
     width = max((fault.ended_s - fault.began_s) * scale, SHORTEST_BAR)
     title = f"{TITLES[fault.planned.kind, fault.planned.target]}: {fault.ended_s - fault.began_s:.1f} s"
@@ -155,6 +158,7 @@ def _bar(fault: InjectedFault, began_s: float, scale: float, top: float) -> str:
 
 
 def _promises(result: DrillResult) -> str:
+    """Return an HTML table that marks each promise as kept, broken or never tested."""
     rows = []
     for invariant in result.invariants:
         if invariant.violations:

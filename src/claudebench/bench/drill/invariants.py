@@ -140,6 +140,7 @@ def one_file_holder(log: DrillLog) -> Cases:
 
 
 def _begins_after_last_lease(event: LoggedEvent) -> bool:
+    """Return whether a lock or the leadership was granted no earlier than the end of the previous holder's lease."""
     return round(event.time_s * 1000) >= int(event.payload.get("previousEndMs", 0))
 
 
@@ -158,7 +159,7 @@ def one_decision(log: DrillLog) -> Cases:
 def no_lost_change(log: DrillLog) -> Cases:
     """No confirmed change of shared state is lost or overwritten by somebody who did not know it."""
     versions = [0, *(event.payload["version"] for event in log.of_type("state.changed") if event.subject == COUNTER)]
-    for last, version in pairwise(versions):  # a failover skips some
+    for last, version in pairwise(versions):  # a failover can skip versions, so they need only rise
         yield version > last, f"{COUNTER}: {version} after {last}"
     for version, value in log.written:
         # Each change adds 1, so the change that wrote the value n must be the n-th in the log.
@@ -172,6 +173,7 @@ def processed_once(log: DrillLog) -> Cases:
     for event in log.of_type("batch.created"):
         items = [f"{event.subject}/{number}" for number in range(event.payload["items"])]
         missing = sum(not times[item] for item in items)
+        # A batch reports only how many items failed, so that number must cover all missing items.
         for item in items:
             is_reported = not times[item] and missing <= failed.get(event.subject, 0)
             yield times[item] == 1 or is_reported, f"{item} was processed {times[item]} times"
@@ -190,7 +192,7 @@ def no_false_alarm(log: DrillLog) -> Cases:
     for event in log.events:
         if event.type == "instance.offline" and event.actor != event.subject:  # not reported by its own watchdog
             last_s = heard_s.get(event.subject, 0.0)
-            if event.subject == LISTENER:
+            if event.subject == LISTENER:  # it only sends heartbeats, which are not in the event log
                 last_s = max(
                     (sent_s for sent_s, confirmed_s in log.heartbeats if confirmed_s < event.time_s), default=0.0
                 )
@@ -250,6 +252,7 @@ def check_invariants(log: DrillLog) -> list[CheckedInvariant]:
 
 
 def check_invariant(invariant: Callable[[T], Cases], evidence: T) -> CheckedInvariant:
+    """Count the cases and violations of one invariant, and keep the first `SHOWN_MAX` violation messages."""
     result = CheckedInvariant((invariant.__doc__ or "").strip())
     for is_kept, violation in invariant(evidence):
         result.cases += 1

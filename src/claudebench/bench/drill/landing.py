@@ -117,6 +117,7 @@ class LandingDrill(Drill):
     _project: ScratchProject | None = None
 
     def _create_worker(self, url: str, name: str, folder: Path) -> WorkerProcess:
+        """Create a worker. The first call also creates the repository, its remote and the two clones."""
         if not self._project:
             script = {f"task {number}": script_of(number) for number in range(self.plan.tasks)}
             self._project = ScratchProject(folder, CHECK, {"shop.txt": "shop\n"}, script)
@@ -124,6 +125,7 @@ class LandingDrill(Drill):
         return LandingWorker(url, name, self._project)
 
     async def _run(self, fleet: DrillFleet) -> DrillResult:
+        """Create all tasks, inject faults until they are completed, then check the event log and the landing branch."""
         assert self._project
         self.progress.report(f"Their agents do {self.plan.tasks} tasks in two clones, while this happens:")
         began_s = time()

@@ -172,7 +172,7 @@ def separate_faults() -> Plan:
 
 
 def all_faults(chance: random.Random) -> list[Fault]:
-    """Return every kind of fault. `chance` decides which direction of a connection is cut."""
+    """Return the standard faults of a fleet, all at time 0. `chance` decides which direction of a link is cut."""
     one_way: list[Direction] = ["requests", "replies"]
     faults = [
         Fault(0, "kill", "worker"),

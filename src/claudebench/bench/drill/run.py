@@ -95,7 +95,7 @@ class Drill:
     plan: Plan
     seed: int
     progress: DrillProgress = field(default_factory=DrillProgress)
-    acknowledged: list[str] = field(default_factory=list)
+    acknowledged: list[str] = field(default_factory=list)  # ids of the tasks whose creation was confirmed
 
     async def run(self) -> DrillResult:
         """Run the drill and return what it found.
@@ -128,6 +128,7 @@ class Drill:
         return WorkerProcess(url, name, folder)
 
     async def _run(self, fleet: DrillFleet) -> DrillResult:
+        """Run the workload and the faults on a started fleet, then check the invariants and measure the recoveries."""
         await fleet.call(
             "schedule.create", name=SCHEDULE, every="10s", task={"text": SCHEDULED_TEXT, "type": TASK_TYPE}
         )
@@ -181,6 +182,7 @@ class Drill:
         self.progress.report("All tasks are created. Waiting for the last ones, and until all processes run again.")
 
     async def _inject(self, fleet: DrillFleet, fault: Fault) -> None:
+        """Wait until a fault is due and inject it. Skip it if no suitable process becomes healthy."""
         await asyncio.sleep(fault.at_s)
         try:
             await fleet.inject(fault, self.progress.report)

@@ -66,11 +66,11 @@ class PatternFleet:
     servers: list[Server]
     store: Store
     connection: Connection
-    folder: Path
+    folder: Path  # for the processes' data, result files and delivery logs
     pattern: Pattern
 
     async def switch_components(self) -> None:
-        """Switch all components to the pattern."""
+        """Set the rate limit of `event.emit`, and switch all components to the pattern."""
         server = self.servers[0]
         async with server.client(token=server.operator_token) as operator:
             await operator.call("limit.set", command="event.emit", rate=f"{LIMIT_PER_S}/s", burst=LIMIT_BURST)

@@ -110,7 +110,10 @@ class Clients:
         return sum(connection.transferred for connection in self._opened)
 
     async def call(self, number: int, method: str, caller: str, **params: Any) -> Any:
-        """Run a command on one of the servers, which `number` selects. Raises the errors of `RpcConnection.call`."""
+        """Run a command on one of the servers, which `number` selects. Raises the errors of `RpcConnection.call`.
+
+        A server whose connection fails is not used again, unless it is the last one.
+        """
         url = self._urls[number % len(self._urls)]
         try:
             connection = self._idle[url].pop() if self._idle[url] else await self._connect(url)
@@ -158,6 +161,7 @@ class Agents:
             for number in range(int(self.seconds * self.rate)):
                 elapsed_s = (monotonic_ns() - began_ns) / 1e9
                 await asyncio.sleep(number / self.rate - elapsed_s)
+                # All events come from the one caller "busy", so that it exceeds its rate limit.
                 for operation in (self.call_tool(number), self.create_task(number), self.send_event(number, "busy")):
                     group.create_task(_ignore_outage(operation))
 
@@ -166,6 +170,7 @@ class Agents:
             await _ignore_outage(self._do_one_of_each(next(self._numbers)))
 
     async def _do_one_of_each(self, number: int) -> None:
+        """Make a tool call, create a task and send an event, then wait until a worker has finished the task."""
         agent = f"agent-{number % AGENTS}"
         await self.call_tool(number)
         task = await self.create_task(number)
@@ -182,6 +187,7 @@ class Agents:
         self.tool_calls.append((str(number), began_ns, monotonic_ns()))
 
     async def create_task(self, number: int) -> str:
+        """Create a task and record the call. The text ends with the start time, from which workers measure latency."""
         began_ns = monotonic_ns()
         text = f"task {number} {began_ns}"
         task = await self.clients.call(number, "task.create", f"agent-{number % AGENTS}", text=text)
@@ -189,6 +195,7 @@ class Agents:
         return str(task["id"])
 
     async def send_event(self, number: int, caller: str) -> None:
+        """Emit an event, and record it in `events`, or in `refused` if the caller is over its rate limit."""
         began_ns = monotonic_ns()
         event = {"type": EVENT_TYPE, "subject": f"build-{number}", "payload": {"sentNs": began_ns}}
         try:
@@ -229,6 +236,7 @@ class Workers:
         await self.clients.call(number, "system.register", name, instanceId=name, roles=[], bootId=str(boot))
 
     async def _work(self, number: int, name: str) -> None:
+        """Claim and complete tasks until cancelled, registering again after an outage. `number` selects the server."""
         for boot in count():
             with suppress(*OUTAGES):  # another boot id releases the tasks whose replies were lost
                 await self._register(number, name, boot)
@@ -264,7 +272,7 @@ async def run_load(role: str, options: dict[str, Any]) -> AgentResults | WorkerR
 
 
 def _print_begin() -> int:
-    """Print the time, and return it."""
+    """Print and return the start time of the load. The parent process waits for this line."""
     began_ns = monotonic_ns()
     sys.stdout.write(f"{began_ns}\n")
     sys.stdout.flush()

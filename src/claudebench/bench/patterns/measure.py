@@ -96,6 +96,7 @@ class LoadResult:
 
     @property
     def roles(self) -> dict[str, RoleUsage]:
+        """The CPU, memory and network use of each role, such as `servers`, during the steady phase."""
         seconds = self.after.time_s - self.before.time_s
         return {
             role: RoleUsage(
@@ -194,7 +195,7 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
         "workers": worked["transferred"] / seconds,
         "agents": requested["transferred"] / seconds,
     }
-    bytes_per_s["servers"] = sum(bytes_per_s.values())
+    bytes_per_s["servers"] = sum(bytes_per_s.values())  # all traffic has a server at one end
     return LoadResult(
         began_ns=agents.began_ns,
         steady_until_ns=steady_until_ns,
@@ -213,7 +214,11 @@ async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **option
 
 
 async def wait_for_effects(fleet: PatternFleet, events: list[Operation]) -> None:
-    """Wait until all tasks are completed, and all events have arrived or are lost."""
+    """Wait until all tasks are completed, and all events have arrived or are lost.
+
+    What is still missing counts as lost after a period without progress. The period is short for distributed delivery,
+    which is allowed to lose events.
+    """
     quiet_s = LOST_AFTER_S if fleet.pattern == Pattern.DISTRIBUTED else WITHIN_S
     missing = -1
     since_s = monotonic()

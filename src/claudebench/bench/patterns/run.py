@@ -63,6 +63,7 @@ def run(*, quick: bool, save: Path | None, data_dir: Path, json: bool) -> None:
 
 
 async def measure_all(plan: LoadPlan, progress: Progress) -> PatternReport:
+    """Measure the single calls, then each pattern with each number of servers, on a new fleet each time."""
     machine = describe_machine()
     runs = list[PatternRun]()
     bar = progress.add_task("single calls", total=1 + len(SERVERS) * len(Pattern))

@@ -27,6 +27,8 @@ def _open_file() -> int:
 
 
 def _create_subscriber(group: str) -> Callable[[Event], Awaitable[None]]:
+    """Return a subscriber in the consumer group `group` that appends each event to this server's delivery file."""
+
     @on(EVENT_TYPE, group=group)
     async def write_down(event: Event) -> None:
         os.write(_open_file(), f"{group} {event.id} {event.data['sentNs']} {monotonic_ns()}\n".encode())

@@ -97,6 +97,7 @@ def create_tables(report: PatternReport) -> tuple[ReportTable, ...]:
 
 
 def _call_rows(report: PatternReport) -> Iterator[Sequence[str]]:
+    """Yield for each pattern the assessment's claim, then the measurements of its single calls."""
     for pattern, claim in CLAIMS.items():
         yield _title(pattern), "claimed in 2025", "", *map(str, claim.latency_ms), claim.operations_per_s, ""
         for row, row_pattern in CALL_ROWS.items():
@@ -113,6 +114,7 @@ def _latency_rows(report: PatternReport) -> Iterator[Sequence[str]]:
         claim = CLAIMS[pattern]
         yield _title(pattern), "claimed in 2025", *map(str, claim.latency_ms), claim.operations_per_s, ""
         for run in runs:
+            # `cpu_ms` is for 1,000 operations, so it equals the microseconds for one.
             costs = f"{run.operations_per_s:,.0f}", f"{run.cpu_ms:,.0f}"
             yield "", format_servers(run.servers), *map(format_ms, run.latency_ms), *costs
 
@@ -142,6 +144,7 @@ def _by_pattern(report: PatternReport) -> Iterator[tuple[str, list[PatternRun]]]
 
 
 def _title(pattern: str) -> str:
+    """Return a pattern's name with its letter in the assessment, such as `A centralized`."""
     index = PATTERNS.index(pattern)
     return f"{'ABC'[index]} {NAMES[index].lower()}"
 
