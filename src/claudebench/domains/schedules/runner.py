@@ -56,8 +56,8 @@ class ScheduleRunner:
     workspaces: Workspaces
     given_ms: Callable[[], str] = str
     tracer: Tracer = NO_TRACER
-    problems: dict[str, str] = field(default_factory=dict)
-    _check_at_s: dict[str, float] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)  # by workspace, for the health report
+    _check_at_s: dict[str, float] = field(default_factory=dict)  # by workspace: monotonic time of its next run
     _clock_offset_s: float = 0.0  # the clock of the store minus the clock of this process
     _rotation: Rotation = field(init=False)
 
@@ -65,9 +65,11 @@ class ScheduleRunner:
         self._rotation = Rotation(self.workspaces)
 
     async def run(self) -> None:
+        """Check for due schedules until cancelled. An idle server checks less often; see `_sleep`."""
         await housekeep(self._workspaces_to_check, self.check, self._sleep, pause_max_s=ROUND_EVERY_S)
 
     async def _sleep(self, seconds: float) -> None:
+        """Sleep between two rounds. An idle server sleeps longer, but not past the next run of any schedule."""
         until_next_s = min(self._check_at_s.values(), default=inf) - monotonic()
         idle = self.workspaces.connection.idle
         await idle.sleep(seconds, min(until_next_s, idle.pause_s))
@@ -77,7 +79,10 @@ class ScheduleRunner:
         return next(iter(self.problems.values()), "")
 
     async def check(self, workspace: str) -> None:
-        """Run the due schedules of a workspace, unless another server does or deliveries are paused."""
+        """Run the due schedules of a workspace, unless another server does or deliveries are paused.
+
+        If the store's clock was set back by more than an hour, recalculate their next runs instead.
+        """
         with suppress(ClaudeBenchError):
             due = await self.store.due(workspace, self.given_ms())
             self._update(workspace, due)
@@ -117,6 +122,7 @@ class ScheduleRunner:
         self.problems[workspace] = f"The schedule {name} in workspace {workspace} cannot run: {problem}."
 
     async def _replan(self, workspace: str, due: DueSchedules) -> None:
+        """Recalculate the next run of each schedule after the store's clock was set back, and log a warning."""
         schedules = await self.store.list(workspace, self.given_ms())
         changed = await self.store.replan(workspace, schedules, due)
         structlog.get_logger("claudebench").warning(
@@ -126,6 +132,7 @@ class ScheduleRunner:
         )
 
     async def _try_run(self, lease: RoleLease, name: str) -> None:
+        """Run a due schedule under the leader's lease. If this server cannot read it, record and log the problem."""
         try:
             await self._run_schedule(lease, name)
         except (Stale, NotFound):
@@ -144,6 +151,7 @@ class ScheduleRunner:
             return
         if not schedule.zone:
             raise InvalidParams(schedule.problem)
+        # If the operator has resumed deliveries with `skipBacklog` since the run was due, do not make up for it.
         missed = "skip" if schedule.next_ms <= self.pause.state.skipped_ms else schedule.spec.missed
         for plan in plan_runs(schedule.timing, missed, schedule.next_ms, record.now_ms):
             with self.tracer.begin("background", f"schedule {name}", workspace=lease.workspace) as span:

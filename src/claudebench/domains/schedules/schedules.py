@@ -204,6 +204,7 @@ class ScheduleStore:
         position, task_number = await self.connection.change(
             TRIGGER, origin, schedule.name, schedule.version, schedule.spec.overlap, *task
         )
+        # So that the id is not reused after a data loss.
         await self.connection.witness.reserve(origin.workspace, task_number)
         return Change(position.decode(), f"t-{task_number}")
 
@@ -218,6 +219,7 @@ class ScheduleStore:
         run = (schedule.name, schedule.version, _pack(plan._asdict()), schedule.spec.overlap)
         task = self._task_arguments(record, occurrence)
         _, is_handled = await self.connection.change(RUN, origin, lease.owner, lease.term, *run, *task)
+        # So that the new task's id is not reused after a data loss.
         await self.connection.witness.reserve(origin.workspace)
         return bool(is_handled)
 
@@ -230,6 +232,7 @@ class ScheduleStore:
         return int(await self.connection.run(REPLAN, workspace, due.planned_ms, due.now_ms, *changes))
 
     async def due(self, workspace: str, given_ms: str) -> DueSchedules:
+        """Return the store's time, the schedules that are due, and the time of the next run."""
         now_ms, planned_ms, next_ms, *rows = await self.connection.run(DUE, workspace, given_ms)
         texts = [value.decode() for value in rows]
         problems = dict(zip(texts[::2], texts[1::2], strict=True))
@@ -256,6 +259,7 @@ def _times(spec: ScheduleSpec) -> dict[str, str]:
 
 
 def _parse_schedule(row: list[Any]) -> StoredSchedule:
+    """Decode a schedule from a script's reply. A time zone that this machine lacks becomes its `problem`."""
     name, next_ms, last_status, spec, version, created_ms, created_by, last, problem = (value.decode() for value in row)
     spec = _decode_spec(spec)
     if not problem and not load_zone(spec.tz):
@@ -368,6 +372,7 @@ def _runs_from(stored: model.StoredSchedule) -> Iterator[int]:
 
 
 def _show_run(run: model.ScheduledRun, stored: model.StoredSchedule) -> model.ScheduleRun:
+    """Convert a stored history entry for a reply. Scheduled times are shown in the schedule's time zone."""
     return model.ScheduleRun(
         at=iso(run.at_ms),
         outcome=run.outcome,

@@ -159,6 +159,7 @@ def parse_interval(text: str, start_ms: int) -> IntervalTiming:
 
 
 def _invalid(path: str, message: str, **data: str | None) -> InvalidParams:
+    """Return the error for the request field `path`. Non-empty `data`, such as `nearest`, is added to its details."""
     suggestion = {name: value for name, value in data.items() if value}
     return InvalidParams(message, errors=[{"path": path, "message": message, **suggestion}])
 

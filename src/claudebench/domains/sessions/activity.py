@@ -1,4 +1,8 @@
-"""Describes in a few words what a session does, according to its hooks, and stores the description."""
+"""Describes in a few words what a session does, according to its hooks, and stores the description.
+
+A session's instance id looks like `claude-1`, and a subagent's like `claude-1.2`. A session's *memory* is a list in the
+store of what it did, such as changed files, which the model gets back after it has lost its context.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ RUNNING_SESSIONS_MAX = 10_000
 ENDED_SESSIONS_MAX = 1_000  # sessions whose ended commands are kept
 ENDED_MAX = 50  # commands per session
 LINE_MAX = 1_000  # characters of a command and its directory
-UNSENT_MAX = 20  # hooks of a session in this time
+UNSENT_MAX = 20  # hooks of a session that are kept until the next write
 PATHS_MAX = 10  # of one call in the memory of a session
 _OWN_TOOL = re.compile(r"(?:mcp_+)?claudebench[_.]")  # each agent joins the names of server and tool in its own way
 _VERBS = {
@@ -101,9 +105,10 @@ class RunningCalls:
 
     def __init__(self) -> None:
         self._calls: dict[tuple[str, str], dict[str, _RunningTool]] = {}  # by workspace and session, then by call id
-        self._ended: dict[tuple[str, str], deque[EndedCommand]] = {}
+        self._ended: dict[tuple[str, str], deque[EndedCommand]] = {}  # by workspace and session
 
     def list_ended(self, workspace: str, instance: str) -> list[EndedCommand]:
+        """Return a session's latest shell commands with a known exit code, oldest first."""
         return [*self._ended.get((workspace, instance.partition(".")[0]), ())]
 
     def has_any(self, session: Session) -> bool:
@@ -139,6 +144,7 @@ class RunningCalls:
                 del self._calls[next(iter(self._calls))]
 
     def _add_ended(self, key: tuple[str, str], line: str, has_passed: bool, call: ToolCall, began_s: float) -> None:  # noqa: FBT001
+        """Remember a finished shell command of the (workspace, session) `key`. It may prove that the check passed."""
         # Calls of Gemini and Copilot have no id, so `call` can be another one that ran at the same time.
         is_same = isinstance(call.params, dict) and call.params.get("command") == line
         if not is_same:
@@ -160,11 +166,12 @@ class ActivityWriter:
         self._store = store
         self._checkouts = checkouts
         self._on_gone = on_gone
-        self._unsent: dict[Session, deque[ObservedHook]] = {}
+        self._unsent: dict[Session, deque[ObservedHook]] = {}  # a session in here has a write scheduled
         self.running = RunningCalls()
-        self._writing: set[asyncio.Task[None]] = set()
+        self._writing: set[asyncio.Task[None]] = set()  # protects running writes from garbage collection
 
     def add(self, session: Session, hook: ObservedHook) -> None:
+        """Update the running calls, and queue the hook. The first queued hook of a session schedules a write."""
         if hook.command in _EXTERNAL:
             return
         self.running.update(session, hook)
@@ -175,6 +182,7 @@ class ActivityWriter:
         self._unsent[session].append(hook)
 
     def _begin_write(self, session: Session, begin_span: Callable[[], Span | NoSpan]) -> None:
+        """Take a session's queued hooks, and store them in a background task."""
         task = asyncio.create_task(self._write(session, self._unsent.pop(session), begin_span))
         self._writing.add(task)
         task.add_done_callback(self._writing.discard)
@@ -182,10 +190,13 @@ class ActivityWriter:
     async def _write(
         self, session: Session, hooks: Sequence[ObservedHook], begin_span: Callable[[], Span | NoSpan]
     ) -> None:
+        """Store a session's activity and checkout after these hooks. If that fails, the update is dropped."""
         last = hooks[-1]
         with suppress(ClaudeBenchError, ThreadsBusy), begin_span():
             worker_tasks = (hook.params.get("workerTask") for hook in hooks if hook.begins_call)
             if task := next(filter(None, worker_tasks), ""):
+                # Called for its side effect: it links the session to its worker's task, in case the start hook was
+                # lost.
                 await self._store.find_worker_task(session.workspace, session.instance_id, task)
             (directory,) = await self._checkouts.locate([last.params.get("cwd") or "/"], last.address)
             presence = Presence(self.running.has_any(session), directory.workplace)
@@ -236,6 +247,7 @@ def _memory_entries(hook: ObservedHook) -> list[bytes]:
 
 
 def _describe_tool(call: ToolCall) -> str:
+    """Describe a call in one line, such as `running pytest` or `editing app.py`, or quote its question to the user."""
     if call.tool in _QUESTION_TOOLS and isinstance(call.params, dict):
         questions = call.params.get("questions")
         if not isinstance(questions, list):
@@ -253,7 +265,8 @@ def _describe_tool(call: ToolCall) -> str:
 
 
 def _describe_other(call: ToolCall) -> str:
-    name = call.tool.rpartition("__")[2]
+    """Describe a call that is neither a command nor an edit, such as `reading app.py` or `using some_tool`."""
+    name = call.tool.rpartition("__")[2]  # without a prefix such as `mcp__server__`
     verb = _VERB_OF.get(name.lower())
     if not verb:
         return f"using {mask_start(name)}"

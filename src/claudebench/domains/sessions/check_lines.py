@@ -18,26 +18,33 @@ _UNCLEAR = re.compile(r"^[#({]|\b(cd|pushd|popd|exit|exec|PYTEST_ADDOPTS)\b| #")
 
 
 def is_check(line: str, folder: str, check: str, top: str) -> bool:
-    """Return whether a line that began in `folder` can only succeed if the whole check has passed in `top`. Blocks."""
+    """Return whether the success of the shell command `line` proves that the command `check` has passed.
+
+    `folder` is the directory in which the line began, and `top` the root of the checkout, where the check must run.
+    This function accesses the disk, so call it in a thread.
+    """
     steps = _split(line)
-    wanted = _split(check)
-    at = next((at for at in range(len(steps)) if steps[at : at + len(wanted)] == wanted), None)
-    if at is None or (at and steps[at - 1] not in ("&&", ";", "\n")):
+    check_steps = _split(check)
+    start = next((start for start in range(len(steps)) if steps[start : start + len(check_steps)] == check_steps), None)
+    if start is None or (start and steps[start - 1] not in ("&&", ";", "\n")):
         return False
     # The steps before the check determine the directory in which it runs.
-    for step in steps[:at]:
+    for step in steps[:start]:
         if re.fullmatch(r"""cd ("[^"$]*"|'[^']*'|[^\s"'$\\]+)""", step):
             folder = os.path.join(folder, os.path.expanduser(shlex.split(step)[1]))  # noqa: PTH111, PTH118
         elif _UNCLEAR.search(step):
             return False
     # An operator after the check can hide its exit code, as in `pytest || true` or `pytest | tail`.
-    has_pipefail = any(re.fullmatch(r"set -\w*o pipefail", step) for step in steps[:at])
+    has_pipefail = any(re.fullmatch(r"set -\w*o pipefail", step) for step in steps[:start])
     hiding = _HIDES_FAILURE if has_pipefail else _HIDES_FAILURE | {"|"}
-    return hiding.isdisjoint(steps[at + len(wanted) :]) and os.path.realpath(folder) == top
+    return hiding.isdisjoint(steps[start + len(check_steps) :]) and os.path.realpath(folder) == top
 
 
 def _split(line: str) -> list[str]:
-    """Return the operators and the commands, in one spelling for the usual ways to start the same program."""
+    """Split a line into commands and operators, without wrappers, redirections and pytest's output options.
+
+    For example, `cd app && uv run pytest -q 2>&1` becomes `["cd app", "&&", "pytest"]`.
+    """
     steps = []
     for token in _TOKEN.findall(_REDIRECTION.sub("", line.strip())):
         step = _WRAPPER.sub("", " ".join(token.split())).replace("npm run test", "npm test")

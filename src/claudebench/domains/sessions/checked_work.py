@@ -64,10 +64,13 @@ class WorkInspector:
     async def describe(self, origin: Origin, n: int | None) -> WorkFacts:
         """Return `files`, `commit` and `check` for the result of a task, or nothing if the session changed no file.
 
+        `n` is the task's number, or None for the session's current task. The store remembers this call, so an agent is
+        asked only once per attempt to run the check; after that, the work is reported as unchecked.
+
         Raises:
             Conflict: the check has to run. This happens once in an attempt.
         """
-        n, is_first, *leases = await self._connection.run(
+        n, is_first_call, *leases = await self._connection.run(
             CHANGED_FILES, origin.workspace, origin.given_ms, origin.actor, n or ""
         )
         by_checkout: dict[FileLocation, dict[str, float]] = {}
@@ -82,13 +85,13 @@ class WorkInspector:
             facts: WorkFacts = {"files": [*files], "check": "unchecked"}
             check = ""
             if self._checkouts.is_local(checkout):
-                top = checkout.checkout.partition(":")[2]
+                top = checkout.checkout.partition(":")[2]  # from `host:path`
                 if not top:  # the files are in no repository
                     continue
                 with suppress(OSError, ValueError, ThreadsBusy):  # also a timeout, and a null character in a path
                     async with asyncio.timeout(WITHIN_S):
                         facts, check = await self._inspect(top, files, commands)
-            if check and is_first:
+            if check and is_first_call:
                 raise Conflict(RUN_CHECK.format(n, check), reason="check")
             if facts and result.get("check") != "unchecked":  # of several checkouts, an unchecked one counts
                 result = facts | {"files": [path[-PATH_MAX:] for path in sorted(facts["files"])[:FILES_MAX]]}
@@ -128,6 +131,7 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
         return result | {"check": "passed"}, ""
     if not Path(top, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
         check = check.replace(".venv/bin/python ", "python3 ")
+    # PROOF prints a line on success: Codex reports no exit code.
     return result, f"cd {shlex.quote(top)} && {check}{PROOF}"
 
 

@@ -2,6 +2,9 @@
 
 A session is an instance, not a process: one process can have several sessions in turn, and a resumed session has a new
 process.
+
+A *late* request is one that can arrive after its session has ended, so it must not register the session again. An
+*unnamed* session is known only by its process, because no request has contained its id yet.
 """
 
 from __future__ import annotations
@@ -64,6 +67,7 @@ class SessionRequest(NamedTuple):
         return self._replace(clues=msgspec.structs.replace(self.clues, **clues))
 
     def without_instance(self) -> Session:
+        """Return the session without an instance id, so that the request can be handled without a registration."""
         clues = self.clues
         return Session(self.workspace, "", clues.session_id, clues.agent, clues.subagent_id)
 
@@ -78,7 +82,8 @@ class SessionRegistration:
         self._known = known
         self._liveness = liveness
         self._server_workspace = server_workspace
-        self._running: dict[tuple[str, str], asyncio.Task[Session]] = {}
+        # In progress, by session and subagent id.
+        self._registrations: dict[tuple[str, str], asyncio.Task[Session]] = {}
         self._process_locks: WeakValueDictionary[Process, asyncio.Lock] = WeakValueDictionary()
 
     async def register(self, request: SessionRequest) -> Session:
@@ -89,15 +94,15 @@ class SessionRegistration:
         if request.is_late:
             return await self._register(request)
         key = (clues.session_id, clues.subagent_id)
-        if key not in self._running:
-            self._running[key] = asyncio.create_task(self._register(request))
-            self._running[key].add_done_callback(partial(self._remove_running, key))
-        return await asyncio.shield(self._running[key])
+        if key not in self._registrations:
+            self._registrations[key] = asyncio.create_task(self._register(request))
+            self._registrations[key].add_done_callback(partial(self._forget_registration, key))
+        return await asyncio.shield(self._registrations[key])
 
-    def _remove_running(self, key: tuple[str, str], task: asyncio.Task[Session]) -> None:
-        del self._running[key]
+    def _forget_registration(self, key: tuple[str, str], task: asyncio.Task[Session]) -> None:
+        del self._registrations[key]
         if not task.cancelled():
-            task.exception()  # nobody may be waiting for it
+            task.exception()  # avoids asyncio's warning if all callers have stopped waiting
 
     async def end(self, origin: Origin, instance: str, reason: str) -> Change[list[str]]:
         """End a session with its subagents, or one subagent, and return the tasks that were released.
@@ -129,7 +134,11 @@ class SessionRegistration:
         return find()
 
     async def choose_workspace(self, request: SessionRequest) -> str:
-        """Return the workspace for a new session."""
+        """Return the workspace for a new session.
+
+        A workspace that the agent names comes first. Otherwise a local request to the server's default workspace gets
+        the workspace of its directory, and any other request keeps its own.
+        """
         clues = request.clues
         if is_workspace(clues.workspace):
             return clues.workspace
@@ -138,6 +147,7 @@ class SessionRegistration:
         return await asyncio.to_thread(find_workspace, clues.cwd) or request.workspace
 
     async def _register(self, request: SessionRequest) -> Session:
+        """Register a subagent, a session whose agent process runs on this machine, or a session without a process."""
         if request.clues.subagent_id:
             return await self._register_subagent(request)
         process = find_agent(request.pids) if not request.is_late else None
@@ -149,6 +159,7 @@ class SessionRegistration:
             return await self._register_process(request, process)
 
     async def _register_subagent(self, request: SessionRequest) -> Session:
+        """Register a subagent in its session's workspace, after registering that session if necessary."""
         known = self._known.get(request.clues.session_id, "")
         if known and not known.has_ended:
             parent = known.session
@@ -175,17 +186,18 @@ class SessionRegistration:
         return await self._store_session(request, workspace, process=process)
 
     async def _name_session(self, request: SessionRequest, process: Process, unnamed: Session) -> Session:
-        """Give a session its id, which was unknown before."""
+        """Give the session `unnamed`, so far known only by its process, the id from this request."""
         workspace = await self._assign_workspace(request, unnamed.workspace)
         session = await self._store_session(request, workspace, process=process, former_id=unnamed.session_id)
         if session.instance_id:
             await self._store.delete_process(unnamed, process)
-            if session.instance_id != unnamed.instance_id:  # the session was known, and its tools were not yet
+            # The id already had an instance, so the unnamed one is a duplicate.
+            if session.instance_id != unnamed.instance_id:
                 await self.end(Origin(unnamed.workspace, meta=request.meta), unnamed.instance_id, "replaced")
         return session
 
     async def _assign_workspace(self, request: SessionRequest, workspace: str) -> str:
-        """Return the workspace that the session has had before, else the proposed one."""
+        """Return the session's stored workspace. If it has none yet, store and return `workspace`."""
         return await self._store.assign_workspace(request.clues.session_id, workspace)
 
     async def _store_session(
@@ -197,6 +209,10 @@ class SessionRegistration:
         process: Process | None = None,
         former_id: str = "",
     ) -> Session:
+        """Register a session in the store, cache it and watch its process. A late request only looks it up.
+
+        `parent` is the instance of a subagent's session. `former_id` is the placeholder id of an unnamed session.
+        """
         clues = request.clues
         spec = SessionSpec(
             workspace=workspace,
@@ -256,7 +272,9 @@ class SessionDirectory:
     async def find(
         self, clues: SessionClues, default_workspace: str, who: Identity = OWN_AGENT, *, is_late: bool = False
     ) -> Session:
-        """Return the session that sent a request. It has no instance if the store does not reply in time.
+        """Return the session that sent a request, and register it if it is new.
+
+        The session has no instance id if the store does not reply in time.
 
         Args:
             clues: what the request reveals about the session.
@@ -314,7 +332,7 @@ class SessionDirectory:
         return self._known.list_processes()
 
     async def is_registered(self, session: Session) -> bool:
-        """Return False only if the store reports that a session has ended."""
+        """Keep a session alive, and return False only if the store reports that it has ended."""
         with suppress(TimeoutError, ClaudeBenchError):
             async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 return bool(await self._store.observe(session))
@@ -333,7 +351,7 @@ class SessionDirectory:
         return await self._registration.end(origin, instance, reason)
 
     async def _find_late(self, known: KnownSession, request: SessionRequest) -> Session:
-        """Return the session of a late request, unless it has left the process that sent the request."""
+        """Return a late request's session, without its instance if it has been resumed in another running process."""
         if not _has_moved(known, request):
             return known.session
         await self._load_processes()
@@ -343,7 +361,10 @@ class SessionDirectory:
         return latest.session
 
     async def _load_processes(self) -> bool:
-        """Read the processes that all servers on this machine have stored, and return whether the store replied."""
+        """Read the processes that all servers on this machine have stored, and return whether the store replied.
+
+        This also ends the sessions whose process has exited, and caches the others.
+        """
         with suppress(TimeoutError, ClaudeBenchError):
             async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
                 await self._liveness.check()
@@ -351,7 +372,10 @@ class SessionDirectory:
         return False
 
     async def _find_unnamed(self, request: SessionRequest) -> Session:
-        """Find the session of a request that does not contain its id."""
+        """Find the session of a request without a session id: by its tool call, or else by its process.
+
+        An agent process that has no session yet is registered as an unnamed one.
+        """
         clues = request.clues
         if clues.tool_use_id:
             session = self._known.find_by_call(clues.tool_use_id) or await self._store.find_call(clues.tool_use_id)
@@ -361,7 +385,7 @@ class SessionDirectory:
             return request.without_instance()
         if session := await self._registration.find_by_process(request.pids, clues.agent):
             return session
-        # The command line names no agent: its user is a human, unless the process belongs to a known session.
+        # Requests from the `claudebench` CLI name no agent. Outside a known session, they come from a user.
         if clues.agent and not request.is_late:
             process = find_agent(request.pids)
             if process:
@@ -369,7 +393,7 @@ class SessionDirectory:
         return request.without_instance()
 
     async def _describe_unknown(self, request: SessionRequest) -> Session:
-        """Return the workspace of a session that the store could not register. Its agents can be halted."""
+        """Return an unregistered session with the workspace it would get, so that a halt there still applies to it."""
         with suppress(TimeoutError):  # of a slow disk
             async with asyncio.timeout(WORKSPACE_WITHIN_S):
                 request = request._replace(workspace=await self._registration.choose_workspace(request))
@@ -383,7 +407,11 @@ def _is_of_killed_agent(known: KnownSession, request: SessionRequest) -> bool:
 
 
 def _has_moved(known: KnownSession, request: SessionRequest) -> bool:
-    """Return whether a request comes from a process other than the session's process."""
+    """Return whether a request comes from a process other than the session's process.
+
+    That happens after a session was resumed. Process ids that belong to no agent on this machine do not count, and are
+    cached in `known.foreign_pids`.
+    """
     pids = request.pids
     if not pids or (known.process and known.process.pid in pids):
         return False

@@ -38,7 +38,7 @@ class KnownSession:
     process: Process | None = None
     has_ended: bool = False
     foreign_pids: tuple[int, ...] = ()
-    renewed_s: float = field(default_factory=monotonic)
+    renewed_s: float = field(default_factory=monotonic)  # when `_renew` last kept it alive in the store
 
 
 class KnownSessions:
@@ -88,7 +88,7 @@ class KnownSessions:
             known.has_ended = True
 
     def end(self, workspace: str, instance: str) -> list[KnownSession]:
-        """Mark a session and its subagents as ended, and return them."""
+        """Mark a session and its subagents as ended, call `on_end` for each, and return them."""
         ended = [
             known
             for known in self._by_id.values()
@@ -116,13 +116,14 @@ class SessionLiveness:
     def __init__(self, store: SessionStore, known: KnownSessions) -> None:
         self._store = store
         self._known = known
-        self._has_news = asyncio.Event()
-        self._watcher = ProcessWatcher(lambda _: self._has_news.set())
+        self._check_needed = asyncio.Event()
+        self._watcher = ProcessWatcher(lambda _: self._check_needed.set())
 
     async def run(self) -> None:
+        """Call `check` whenever a watched process ends, and at least every `CHECK_EVERY_S`, until cancelled."""
         try:
             while True:
-                self._has_news.clear()
+                self._check_needed.clear()
                 with suppress(ClaudeBenchError):
                     await self.check()
                     await self._wait(CHECK_EVERY_S)
@@ -134,10 +135,10 @@ class SessionLiveness:
     async def _wait(self, seconds: float) -> None:
         """Wait until a process has ended, at most for some seconds."""
         until_s = monotonic() + seconds
-        while monotonic() < until_s and not self._has_news.is_set():
+        while monotonic() < until_s and not self._check_needed.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_EVERY_S if self._watcher.polled else until_s - monotonic()):
-                    await self._has_news.wait()
+                    await self._check_needed.wait()
             self._watcher.poll()
 
     async def check(self) -> None:
@@ -154,23 +155,25 @@ class SessionLiveness:
             await self._renew(known)
 
     async def watch(self, session: Session, process: Process) -> None:
-        """End a session as soon as its process has ended."""
+        """Store a session's process and start watching it, so that `run` ends the session when the process exits."""
         await self._store.save_process(session, process)
         was_polling = bool(self._watcher.polled)
         self._watcher.watch(process)
         if self._watcher.polled and not was_polling:
-            self._has_news.set()
+            self._check_needed.set()  # interrupts the long sleep in `_wait`, so that polling begins
 
     async def _end(self, session: Session, process: Process) -> None:
+        """End the session of an exited process and release its tasks, unless it was resumed in another process."""
         origin = Origin(session.workspace)
         change = await self._store.close(origin, session.instance_id, "process ended", process, is_lost=True)
         known = self._known.get(session.session_id, "")
-        if change.position or (known and known.process == process):  # another server can have ended it
+        # No position: it was resumed, or another server ended it.
+        if change.position or (known and known.process == process):
             self._known.end(session.workspace, session.instance_id)
         await self._store.delete_process(session, process)
 
     async def _renew(self, known: KnownSession) -> None:
-        """Keep an idle session alive as long as its process runs."""
+        """Once an hour, keep a session and its workspace assignment from expiring. Mark it as ended if it is gone."""
         if monotonic() - known.renewed_s > RENEW_EVERY_S:
             known.renewed_s = monotonic()
             is_registered, _ = await asyncio.gather(

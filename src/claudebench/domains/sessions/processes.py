@@ -80,6 +80,7 @@ def find_parents(pid: int) -> Iterator[int]:
 
 
 def _read_parent(pid: int) -> int:
+    """Return the id of a process's parent, or 0 if it cannot be read."""
     if _HAS_PROC:
         try:
             return int(Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()[PARENT])
@@ -94,7 +95,10 @@ def _read_parent(pid: int) -> int:
 
 
 def is_headless(pids: Iterable[int]) -> bool:
-    """Return whether the agent among these processes is `codex exec` or `opencode run`, which their hooks omit."""
+    """Return whether the agent among these processes runs without a user, as `codex exec` and `opencode run` do.
+
+    Their hooks do not report this, so it is read from the command line.
+    """
     import psutil  # noqa: PLC0415 - see `_read_with_psutil`
 
     agent = find_agent(pids)
@@ -120,6 +124,7 @@ def _read(pid: int) -> tuple[str, int, str] | None:
 
 
 def _read_proc(pid: int) -> tuple[str, int, str] | None:
+    """Read a process's name, user id and start time from Linux's /proc. Return None if it has ended."""
     try:
         head, _, tail = Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")
         status = Path(f"/proc/{pid}/status").read_text(errors="replace")

@@ -85,12 +85,16 @@ class RunReports:
         return FinishedTask(f"t-{n}", request.outcome, _hint(request.outcome), is_reported=True) if n else None
 
     async def get(self, context: Context, n: int, within_ms: int, *, halted: bool) -> RunReport:
+        """Return what happened in the run for task `n` that began `within_ms` ago, and mark these facts as read.
+
+        An older fact is included if no call has read it yet. `halted` is only copied into the result.
+        """
         arguments = context.given_ms, context.identity.member, n, within_ms
-        session, reported, asked = await self.connection.run(GET, context.workspace, *arguments)
+        session, reported, unapproved_call = await self.connection.run(GET, context.workspace, *arguments)
         fields = {"halted": halted, "guarded": bool(session), **msgspec.json.decode(reported or b"{}")}
         report = msgspec.convert(fields, RunReport)
         report.instance_id = session.decode() or UNSET
-        report.waited_for = msgspec.json.decode(asked)["call"] if asked else UNSET
+        report.waited_for = msgspec.json.decode(unapproved_call)["call"] if unapproved_call else UNSET
         return report
 
 

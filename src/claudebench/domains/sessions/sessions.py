@@ -120,7 +120,8 @@ async def session_end(request: model.SessionEnd, context: Context, sessions: Ses
 async def subagent_end(request: model.SubagentEnd, context: Context, sessions: SessionDirectory) -> model.EndedSession:
     """End a subagent and release its tasks. Its session continues."""
     instance = request.instance_id or context.metadata.instance_id
-    if "." not in instance:  # the session itself, in whose name subagents beyond the limit act
+    # A subagent's id is like `claude-1.2`; one beyond the limit uses its session's id, which must not end.
+    if "." not in instance:
         return model.EndedSession([])
     ended = await _end(instance, context, sessions, "subagent ended")
     await context.call("lease.report_turn", step="subagent_end")
@@ -160,6 +161,7 @@ def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: s
         instance_id=name,
         agent=details.agent,
         state=shown,
+        # Only hooks set `state`. A client that is no coding agent needs no guard.
         guarded=bool(state) or not (process or details.agent in KNOWN_AGENTS),
         activity=shown if ended_ms else activity.decode() or shown,
         active_ms=_age_ms(now_ms, ended_ms or since_ms or now_ms),

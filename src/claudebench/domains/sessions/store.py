@@ -42,7 +42,10 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Session(NamedTuple):
-    """A session, or a subagent of one. `instance_id` is '' if the store did not answer."""
+    """A session, or a subagent of one. `instance_id` is '' if the store did not answer.
+
+    `instance_id` is our name for it, such as `claude-1`. `session_id` and `subagent_id` are the agent's own ids.
+    """
 
     workspace: str
     instance_id: str
@@ -129,13 +132,13 @@ class SessionStore:
         details = {"agent": spec.agent, "kind": spec.kind, "directory": spec.directory}
         if spec.machine:
             doc["machine"] = details["machine"] = spec.machine
-        member = member_of(spec.session_id)  # see `CallerAccess`
+        member = member_of(spec.session_id)  # a member's session ids begin with the member's name; see `CallerAccess`
         name = (f"{member}/" if member else "") + spec.agent.removesuffix("-code")
         # The command line sends USER@HOST.
         is_person = "@" in spec.session_id and not spec.process and name not in RESERVED_NAMES
         _, instance = await change_with_number(
             self.connection,
-            f"agent {name}",
+            f"agent {name}",  # the counter that numbers new instances: claude-1, claude-2
             OPEN,
             Origin(spec.workspace, meta=meta, given_ms=self.given_ms()),
             spec.subagent_id or spec.session_id,
@@ -169,7 +172,7 @@ class SessionStore:
     ) -> asyncio.Future[Any]:
         """Keep a session alive, and store what it does. The result is 0 if the session is not registered.
 
-        A hook proves by `presence` that the session is active.
+        Only hooks pass `presence`, which marks the session as active. Without `activity`, the stored one remains.
         """
         state, text, entries = activity or ("", "", ())
         active = (int(presence.is_calling), *presence.workplace) if presence else ("", "", "")
@@ -210,6 +213,7 @@ class SessionStore:
         return (await self._lookup.set_default(f"session {session_id}", workspace.encode(), SESSION_KEPT_MS)).decode()
 
     async def remember_call(self, tool_use_id: str, session: Session) -> None:
+        """Store which session makes a tool call, so that any server can attribute the MCP request that follows."""
         # Some models number their calls, so the ids of two sessions can be equal. The newest call is the one that runs.
         await self._lookup.set(f"call {tool_use_id}", _encode(session), CALL_KEPT_MS)
 

@@ -99,12 +99,16 @@ class SessionTaskStore:
     priority_aging: int = 0
 
     async def take(self, origin: Origin, n: int | None, *, keep_going: bool | None) -> Change[Handover | NoFreeTask]:
-        """Start the task `n`, or the most urgent free one, unless the session works on one already."""
+        """Start the task `n`, or the most urgent free one, unless the session works on one already.
+
+        `keep_going` sets whether the session is offered another task whenever it stops; None leaves that unchanged.
+        """
         position, number, *fields = await self.connection.change(
             NEXT, origin, "" if n is None else n, "" if keep_going is None else int(keep_going)
         )
         if not number:
             return Change(position.decode(), NoFreeTask(*fields))
+        # The first six fields are the task. `sessions` has the details of its former holder and of this session.
         comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
         former_directory, directory = (_decode_place(details or b"{}").directory for details in sessions)
         handover = Handover(
@@ -124,6 +128,7 @@ class SessionTaskStore:
         """Create all tasks or none, and return the number of the first one."""
         packed = pack_tasks(tasks, member)
         position, first = await self.connection.change(ADD, origin, *packed, QUEUE_MAX, self.priority_aging)
+        # Record the highest new number, so that no id is reused after a data loss.
         await self.connection.witness.reserve(origin.workspace, first + len(tasks) - 1)
         return Change(position.decode(), first)
 
@@ -146,7 +151,10 @@ class SessionTaskStore:
         return Change(position.decode(), WrittenText(number, reader.decode(), state.decode()))
 
     async def overview(self, workspace: str, statuses: str, limit: int) -> tuple[int, list[tuple[Task, str]]]:
-        """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does."""
+        """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does.
+
+        `statuses` is separated by spaces, such as `in_progress pending`.
+        """
         total, *fields = await self.connection.run(OVERVIEW, workspace, statuses, limit)
         rows = (fields[start : start + 6] for start in range(0, len(fields), 6))
         return total, [
@@ -155,7 +163,11 @@ class SessionTaskStore:
         ]
 
     async def recall(self, workspace: str, instance: str, given_ms: str, worker_task: int | None = None) -> SessionWork:
-        """Return what a session does and did. It gets the comments on `worker_task`, for which a worker started it."""
+        """Return a session's tasks and its memory, the stored list of what it did.
+
+        If a worker has started the session, pass `worker_task`. This links the session to that task, so that it
+        receives the task's comments.
+        """
         arguments = given_ms, instance, worker_task or ""
         free, fields, memory = await self.connection.run(RECALL, workspace, *arguments)
         rows = (fields[start : start + 8] for start in range(0, len(fields), 8))
@@ -163,12 +175,16 @@ class SessionTaskStore:
         return SessionWork(free, tasks, memory)
 
     async def offer(self, origin: Origin, prompt_id: str = "") -> Change[Task | None]:
-        """Return the next free task if the session works through the list and has begun the task of the last offer."""
+        """Return the next free task if the session works through the list and has begun the task of the last offer.
+
+        Without an offer, the store records that the turn `prompt_id` has ended, so the session can be woken later.
+        """
         position, n, *stored = await self.connection.change(OFFER, origin, prompt_id)
         return Change(position.decode(), read_task(n, StoredTask(*stored)) if n else None)
 
 
 def _is_same_tree(directory: str, other: str) -> bool:
+    """Return whether two directories are equal, or one is inside the other."""
     return f"{directory}/".startswith(f"{other}/") or f"{other}/".startswith(f"{directory}/")
 
 

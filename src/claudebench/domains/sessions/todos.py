@@ -132,6 +132,7 @@ class TodoStore:
 
 
 def _read_list(instance: bytes, fields: list[bytes]) -> SessionTodos:
+    """Decode a session's todos from a flat hash reply, in which ids alternate with the packed values of `_FIELDS`."""
     items = dict(zip(fields[::2], map(_unpack, fields[1::2]), strict=True))
     ordered = (items[key] for key in sorted(items, key=_order))
     todos = [{name: text for name, text in zip(_FIELDS, values, strict=True) if text} for values in ordered]
@@ -174,6 +175,7 @@ async def todo_change(request: TodoChanges, context: Context, store: TodoStore) 
 async def _write(
     request: TodoWrite | TodoChanges, context: Context, store: TodoStore, *, is_change: bool
 ) -> HookProcessed:
+    """Mask the secrets in the todos and store them: as single changes if `is_change`, else as the whole list."""
     check_size("todos", _encode(request.todos), TODOS_BYTES_MAX)
     todos = mask_json(msgspec.to_builtins(request.todos))
     origin = context.origin(request.instance_id or "")

@@ -62,7 +62,8 @@ READS_WHEN = {
     "idle": "reads the message when its user writes to it",
     "": "has sent no hook yet. If it is a human, write to your user instead",
 }
-ATTENDED = {
+# The refusals for outcomes that only an agent started by a worker may report.
+WORKER_ONLY_OUTCOMES = {
     "question": "your user is here, so ask them in your reply; you keep the task",
     "split": "only an agent that a worker has started can split its task; call add_tasks, and keep your task",
 }
@@ -122,6 +123,7 @@ async def next_task(
     stop = halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.call)).reached
     if stop:
         return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
+    # An agent that a worker has started always gets that worker's task.
     if worker_task := await _worker_task(context, sessions):
         task = await context.call("task.get", id=worker_task)
         comments = join_lines(
@@ -133,7 +135,7 @@ async def next_task(
             id=worker_task, text=task.text, description=details, earlier_work=comments, hint=hint
         )
     n = task_number(request.id) if request.id else None
-    taken = context.record_change(await tasks.take(_session(context), n, keep_going=request.keep_going))
+    taken = context.record_change(await tasks.take(_session_origin(context), n, keep_going=request.keep_going))
     if isinstance(taken, NoFreeTask):
         return tool_model.TakenTask(hint=_explain_no_free_task(taken))
     return tool_model.TakenTask(
@@ -160,8 +162,8 @@ async def add_tasks(
     """
     check_order(request.tasks, "tasks")
     added = [msgspec.structs.replace(task, text=masked(task.text)) for task in request.tasks]
-    session = _session(context)
-    with loops.watch(context.caller, added):
+    session = _session_origin(context)
+    with loops.watch(context.caller, added):  # refuses an agent that keeps adding the same tasks
         first = context.record_change(await tasks.add(session, added, context.identity.member))
     ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
     if worker_task := await _worker_task(context, sessions):
@@ -185,13 +187,14 @@ async def finish_task(
 
     Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
     """
-    if reported := await reports.set(context, request, _session(context).actor):
+    # If a worker has started this session, only leave a report. The worker finishes the task.
+    if reported := await reports.set(context, request, _session_origin(context).actor):
         return reported
-    if request.outcome in ATTENDED:
-        raise Conflict(ATTENDED[request.outcome])
+    if request.outcome in WORKER_ONLY_OUTCOMES:
+        raise Conflict(WORKER_ONLY_OUTCOMES[request.outcome])
     n = task_number(request.id) if request.id else None
-    facts = await work.describe(_session(context), n) if request.outcome == "completed" else {}
-    change = await tasks.finish(_session(context), n, request.outcome, masked(request.summary), **facts)
+    facts = await work.describe(_session_origin(context), n) if request.outcome == "completed" else {}
+    change = await tasks.finish(_session_origin(context), n, request.outcome, masked(request.summary), **facts)
     return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
 
 
@@ -207,12 +210,12 @@ async def comment_task(
     """
     task_id = request.id or ("" if request.to else await _worker_task(context, sessions))
     n = task_number(task_id) if task_id else None
-    session = _session(context)
+    session = _session_origin(context)
     to = await _find_agent(request.to, context) if request.to else ""
     _check_reader(to, context)
     written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
     hint = _describe_delivery(written)
-    if request.hand_over:  # after the text, which the agent that is woken for the file must find
+    if request.hand_over:  # after the comment is stored, because the agent that is woken for the file must find it
         released = (await context.call("lease.hand_over", path=request.hand_over)).released
         hint = (
             HANDED_OVER.format(quote_name(released[0].path))
@@ -245,7 +248,7 @@ async def list_tasks(
     )
 
 
-def _session(context: Context) -> Origin:
+def _session_origin(context: Context) -> Origin:
     """Return the origin of a change by the session of the caller.
 
     Raises:
@@ -257,6 +260,7 @@ def _session(context: Context) -> Origin:
 
 
 async def _worker_task(context: Context, sessions: SessionStore) -> str:
+    """Return the id of the task for which a worker has started the calling session, or ''."""
     return await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
 
 
@@ -289,6 +293,7 @@ async def _find_agent(recipient: str, context: Context) -> str:
 
 
 def _describe_delivery(written: WrittenText) -> str:
+    """Return the hint that explains to a comment's author where the text went, and when it is read."""
     if written.reader:
         return f"{written.reader} {READS_WHEN[written.reader_state]}. You need not wait for an answer."
     return (
@@ -306,6 +311,7 @@ def _explain_no_free_task(counts: NoFreeTask) -> str:
 
 
 def _files_by_agent(leases: Iterable[PathLease]) -> list[tool_model.AgentFiles]:
+    """Group the leased files by agent and checkout. The checkout is named only if there are several."""
     paths: dict[tuple[str, str], list[str]] = {}
     for lease in leases:
         paths.setdefault((lease.instance_id, lease.checkout), []).append(lease.path)

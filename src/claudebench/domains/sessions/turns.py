@@ -63,7 +63,7 @@ async def session_start(
     if not instance:
         return SessionContext("")
     if request.cwd and context.caller.is_local and context.workspace != CHECK_WORKSPACE:
-        snapshots.prepare(context.workspace, request.cwd)
+        snapshots.prepare(context.workspace, request.cwd)  # scan now, so that the first tool call need not wait
     worker_task = task_number(request.worker_task) if request.worker_task else None
     work = await tasks.recall(context.workspace, instance, context.given_ms, worker_task)
     if request.worker_task:
@@ -71,7 +71,7 @@ async def session_start(
     is_continued = request.source in CONTINUED and work.memory
     text = describe_work(instance, work) if is_continued else join_lines(describe_tasks(instance, work))
     if halt := halts.find(context.workspace, context.identity.member):
-        if worker_task:  # the agent makes no call that could be denied
+        if worker_task:  # the agent will call no tool, so record a denial here for its worker to see the halt
             await halts.note_call(context.workspace, context.identity.member, worker_task, is_denied=True)
         text = f"Every tool call is denied now: {halt.notice}. Tell the user, and call no tool.\n{text}".rstrip()
     if request.worker_task:
@@ -80,6 +80,7 @@ async def session_start(
 
 
 async def _describe_worker_task(task_id: str, context: Context) -> str:
+    """Return the instructions for an agent that a worker has started, and its task's comments, newest first."""
     comments: list[TaskComment] = []
     with suppress(ClaudeBenchError):  # a deleted task, or an open circuit
         comments = (await context.call("task.get", id=task_id)).comments_for(context.identity.member)
@@ -96,7 +97,7 @@ async def stop(
     Without an offer, the turn has ended, which frees the files of a session without a task.
     """
     instance = request.instance_id or context.metadata.instance_id
-    snapshots.end(context.workspace, instance)
+    snapshots.end(context.workspace, instance)  # close the undo records of calls that never reported their end
     may_continue = instance and not halts.find(context.workspace, context.identity.member)
     may_offer = may_continue and not (await halts.check_budgets(context.call)).reached
     origin = context.origin(instance)

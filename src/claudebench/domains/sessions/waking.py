@@ -1,7 +1,8 @@
 """Wakes an idle session when a file that it was denied is free, or a task if it works through the list.
 
-A turn costs money, so the script that finds a reason also uses it up. Several reasons have no event, such as the end of
-a halt or of a delay. A waiting call therefore also reads the store once a second, unless the server is idle.
+A turn costs money, so the script returns each reason for waking only once. Several reasons have no event, such as the
+end of a halt or of a delay. A waiting call therefore also reads the store once a second, or once a minute while the
+server is idle.
 """
 
 from __future__ import annotations
@@ -73,20 +74,21 @@ class WakeStore:
 async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin = context.origin(request.instance_id or "")
-    unchanged = "waiting" if request.is_waiting else "unknown"
+    known_state = "waiting" if request.is_waiting else "unknown"
     latest = WakeState("over", "")
-    due_s = 0.0
+    next_read_s = 0.0
 
     async def read() -> WakeState:
-        nonlocal latest, due_s
-        if monotonic() >= due_s or not store.connection.idle.is_idle:
+        """Read the wake state. An idle server repeats the last result until its idle pause has passed."""
+        nonlocal latest, next_read_s
+        if monotonic() >= next_read_s or not store.connection.idle.is_idle:
             halt = halts.find(context.workspace, context.identity.member)
             is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
             latest = await store.check(origin, request.prompt_id, is_halted=is_halted)
-            due_s = monotonic() + store.connection.idle.pause_s
+            next_read_s = monotonic() + store.connection.idle.pause_s
         return latest
 
-    awaited = AwaitedState("", RELEASES, read, lambda wake: wake.state != unchanged, lambda _: CHECK_EVERY_S, "work")
+    awaited = AwaitedState("", RELEASES, read, lambda wake: wake.state != known_state, lambda _: CHECK_EVERY_S, "work")
     return await waits.wait(context, awaited, request.wait_ms / 1000)
 
 

@@ -123,6 +123,7 @@ def _command_metrics(servers: list[CommandMeasurements]) -> model.CommandMetrics
 
 
 def _script_metrics(servers: list[ScriptMeasurements]) -> model.ScriptMetrics:
+    """Combine the measurements of one Lua script from several servers."""
     script = servers[0]
     latency = _merge(server.latency for server in servers)
     return model.ScriptMetrics(
@@ -152,23 +153,25 @@ class MetricsCollector:
 
     connection: Connection
     settings: Settings
-    durability: str
+    durability: str  # describes which changes a crash of the store can lose
     version: str
-    delivered: FeedStats
+    delivered: FeedStats  # counters of the events sent to WebSockets and event streams
     sockets_open: Callable[[], Counter[str]] = Counter
     registry: HandlerRegistry | None = None
     memory_bytes: int = 0
     memory_max_bytes: int = 0
     has_aof: bool = False
     is_aof_ok: bool = True
-    eviction_problem: str = ""
+    eviction_problem: str = ""  # set if the store is configured to evict keys
     health_checks: dict[str, Callable[[], str]] = field(default_factory=dict)
     backlog_problem: Callable[[Identity], str] = lambda _: ""
     workspaces_with_too_many_keys: set[str] = field(default_factory=set)  # idempotency keys
     _command_infos: list[model.CommandInfo] = field(default_factory=list)
 
     async def poll_store(self) -> None:
-        """Measure the fullest primary, find out whether the store is idle, and log when memory becomes low or normal.
+        """Read each primary's INFO, and update the server's idle state and the memory and durability fields.
+
+        The memory figures are those of the fullest primary. A warning is logged when memory becomes low or normal.
 
         Raises:
             ClaudeBenchError: the store does not answer.
@@ -341,6 +344,7 @@ async def _read_backlog(context: Context) -> model.Backlog:
 
 
 async def _read_balance(context: Context) -> model.LoadBalance:
+    """Return how evenly the held tasks are spread over the workspace's live instances."""
     listed = await context.call("instance.list", limit=INSTANCES_MAX)
     held = [instance.held for instance in listed.instances if instance.state != "OFFLINE"]
     count = max(len(held), 1)

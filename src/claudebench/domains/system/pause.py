@@ -72,24 +72,25 @@ async def pause_deliveries(  # noqa: PLR0917 - the services
     """Pause webhooks, subscribers and schedules of all servers of the store. Events wait in the log."""
     await pause.pause(BY_OPERATOR)
     context.has_changed = True
-    served = await _all_subscriptions(service, workspaces)
+    subscriptions = await _all_subscriptions(service, workspaces)
     for _ in range(POLLS_MAX):
-        if not await _is_any_held(served, cursors):
+        if not await _is_any_held(subscriptions, cursors):
             return PauseResult(pause.state.reason, stopped=True)
         await asyncio.sleep(POLL_S)
     return PauseResult(pause.state.reason, stopped=False)
 
 
 async def _all_subscriptions(service: SubscriberService, workspaces: Workspaces) -> list[tuple[str, Subscription]]:
+    """Return every subscriber and webhook of every workspace, as (workspace, subscription)."""
     await workspaces.refresh()
     return [
         (name, subscription) for name in workspaces.known() for subscription in await service.subscriptions_of(name)
     ]
 
 
-async def _is_any_held(served: list[tuple[str, Subscription]], cursors: Cursors) -> bool:
+async def _is_any_held(subscriptions: list[tuple[str, Subscription]], cursors: Cursors) -> bool:
     """Whether a process still delivers events to a consumer group."""
-    for workspace, subscription in served:
+    for workspace, subscription in subscriptions:
         if any(lag.holder and lag.lease_ms for lag in await cursors.lag(workspace, subscription.group)):
             return True
     return False
@@ -106,15 +107,15 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
     log: EventLog,
 ) -> ResumeResult:
     """Start webhooks, subscribers and schedules again, and return what they send."""
-    served = await _all_subscriptions(service, workspaces)
+    subscriptions = await _all_subscriptions(service, workspaces)
     backlogs = await asyncio.gather(
-        *(count_backlog(log, cursors, workspace, subscription) for workspace, subscription in served)
+        *(count_backlog(log, cursors, workspace, subscription) for workspace, subscription in subscriptions)
     )
     await pause.refresh()
-    groups = [subscription.group for _, subscription in served]
+    groups = [subscription.group for _, subscription in subscriptions]
     result = ResumeResult(
         paused=pause.state.reason,
-        webhooks=sum(group.startswith(RESERVED_GROUP_PREFIX) for group in groups),
+        webhooks=sum(group.startswith(RESERVED_GROUP_PREFIX) for group in groups),  # the prefix of webhooks' groups
         subscribers=len({group for group in groups if not group.startswith(RESERVED_GROUP_PREFIX)}),
         waiting=sum(backlog.events for backlog in backlogs),
         waiting_exact=all(backlog.is_exact for backlog in backlogs),
@@ -126,7 +127,7 @@ async def resume_deliveries(  # noqa: PLR0917 - the services
             raise Conflict(
                 "deliveries run, so no event waits; to skip events, pause first with: claudebench event delivery pause"
             )
-        for workspace, subscription in served:
+        for workspace, subscription in subscriptions:
             await cursors.skip_to_end(workspace, subscription.group, subscription.partitions)
             context.has_changed = True
     await pause.resume(skip_backlog=request.skip_backlog)

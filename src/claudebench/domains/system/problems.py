@@ -144,6 +144,7 @@ class ProblemStore:
 
 
 def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:
+    """Convert a failed task from the reply of problems.lua. `n` is its number, and `owner` its last holder."""
     attempts, max_attempts, age_ms, is_dead, epoch, member = rest
     return FailedTask(
         workspace=workspace,

@@ -72,6 +72,7 @@ async def list_workspaces(
 
 
 def _check_step(cursor: str, record: RecordQueries) -> str:
+    """Return the cursor if it names a step of a verification or rebuild, or raise InvalidParams."""
     if not record.verifier.is_step(cursor):
         message = f"{cursor!r} is not a cursor of this command; pass the nextCursor of the previous step"
         raise InvalidParams(message, errors=[{"path": "cursor", "message": message}])

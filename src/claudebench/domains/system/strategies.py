@@ -85,6 +85,7 @@ def _check_component(name: str, components: ComponentStore) -> str:
 
 
 def _component_status(name: str, snapshot: ComponentSnapshot) -> model.ComponentStatus:
+    """Convert a component's stored state for a reply. A leader whose lease has expired is left out."""
     desired = snapshot.desired
     return model.ComponentStatus(
         component=name,
@@ -168,11 +169,13 @@ async def shares(request: EmptyRequest, api: ApiDescription) -> model.PatternSha
 def _shares(
     labels: Iterable[Pattern | Consistency], used: list[Pattern] | list[Consistency]
 ) -> list[model.PatternShare]:
+    """Return the share of each of the `labels`. `used` has one label for each command."""
     counts = Counter[str](used)
     return [_share(label, counts[label], len(used)) for label in labels]
 
 
 def _share(label: Pattern | Consistency, count: int, total: int) -> model.PatternShare:
+    """Return the share of the commands that have a label, beside the share that the 2025 assessment claimed."""
     share = model.PatternShare(label, count, round(count / total, 4))
     if isinstance(label, Pattern):
         share.letter = PATTERN_LETTERS[label]

@@ -122,6 +122,7 @@ class ExplanationStore:
     connection: Connection
 
     async def explain(self, workspace: str, n: int, given_ms: str, halt: Halt | None = None) -> TaskExplanation:
+        """Explain the state of task `n`. If it is ready but the user has halted the agents, report the halt instead."""
         facts = _decode_reason(await self.connection.run(EXPLAIN, workspace, given_ms, n))
         if halt and facts.reason in CLAIMABLE:
             return TaskExplanation(
@@ -133,6 +134,7 @@ class ExplanationStore:
 
 
 def _explain_end(task_id: str, facts: TaskReason) -> Explanation:
+    """Explain how and when a finished task ended. `facts.instances` has at most one name, its last worker."""
     ago = f"{_duration(facts.now_ms - facts.since_ms)} ago"
     by = " ".join(facts.instances)
     if facts.reason == "completed":
@@ -149,6 +151,7 @@ def _explain_end(task_id: str, facts: TaskReason) -> Explanation:
 
 
 def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
+    """Explain who holds or has reserved a task, and when it becomes free again."""
     left = _duration(facts.until_ms - facts.now_ms)
     if facts.instances == [""]:
         return Explanation(f"Its status was set without a worker. Unless it is completed, it is free again in {left}.")
@@ -174,6 +177,7 @@ def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
 
 
 def _explain_dependencies(task_id: str, facts: TaskReason) -> Explanation:
+    """Name the tasks that this one waits for. There is always at least one."""
     # Name the dependencies that block the task first, because the next step is about the first one.
     order = {"deleted": 0, "failed": 1, "cancelled": 1}
     dependencies = sorted(facts.dependencies, key=lambda dependency: order.get(dependency.status, 2))
@@ -188,6 +192,7 @@ def _explain_dependencies(task_id: str, facts: TaskReason) -> Explanation:
 
 
 def _explain_question(task_id: str, facts: TaskReason) -> Explanation:
+    """Explain what a task needs from a user: an answer, a higher budget, or a decision on a run without changes."""
     question = read_question(facts.question.encode())
     if question.kind == "question":
         return Explanation(f"{question.by} asks: {question.text}", f"claudebench task answer {task_id} TEXT")
@@ -205,6 +210,7 @@ def _explain_delay(_: str, facts: TaskReason) -> Explanation:
 
 
 def _explain_type(_: str, facts: TaskReason) -> Explanation:
+    """Explain that no live worker takes the task's type. `facts.required` begins with `@` if it has one."""
     if not facts.required.startswith("@"):
         return Explanation("The live workers only do tasks of their types, and it has no type.", START_WORKER)
     return Explanation(f"No live worker has the function {_task_type(facts)}; start the program that has it.")
@@ -229,6 +235,7 @@ def _start_worker_command(facts: TaskReason) -> str:
 
 
 def _explain_roles(_: str, facts: TaskReason) -> Explanation:
+    """Explain that no live worker has all required roles. Name the closest one if it has some of them."""
     required = [role for role in facts.required.split(",") if not role.startswith("@")]
     (nearest,) = facts.instances
     missing = f"No live worker has {'the role' if len(required) == 1 else 'all of the roles'} {_join(required)}"
@@ -262,6 +269,7 @@ def _explain_workers(_: str, facts: TaskReason) -> Explanation:
 
 
 def _explain_leader(_: str, facts: TaskReason) -> Explanation:
+    """Explain that a task waits for the leader to assign it. `facts.until_ms` is the end of the leader's lease."""
     names = _join(facts.instances)
     if facts.until_ms <= facts.now_ms:
         return Explanation(f"{names} can take it, but no server leads the workspace. That ends in seconds.")

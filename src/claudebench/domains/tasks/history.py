@@ -84,7 +84,7 @@ def list_tasks(connection: Connection, workspace: str, request: TaskListRequest)
 
 
 def _limit_bytes(rows: Any) -> list[Any]:
-    """Return the rows up to the one that exceeds PAGE_BYTES."""
+    """Return the first rows, up to and including the one with which their total size exceeds PAGE_BYTES."""
     page_rows: list[Any] = []
     size = 0
     for row in rows:
@@ -96,6 +96,7 @@ def _limit_bytes(rows: Any) -> list[Any]:
 
 
 def _filters(workspace: str, request: TaskListRequest) -> list[ColumnElement[bool]]:
+    """Return a request's filters as SQL conditions. `priority` is exact, or the upper bound with `priority_min`."""
     filters: list[ColumnElement[bool]] = [TASKS.c.workspace == workspace, TASKS.c.deleted.is_(False)]
     if request.status:
         filters += PENDING_KINDS.get(request.status, [TASKS.c.status == request.status])
@@ -138,6 +139,7 @@ def _after_cursor(request: TaskListRequest, score: Any) -> list[Any]:
 
 
 def _task_from_row(row: Any) -> Task:
+    """Convert a SQL row to a task, without description and arguments. Fields that SQL lacks get empty values."""
     state = TaskState(
         status=row["status"],
         priority=row["priority"],

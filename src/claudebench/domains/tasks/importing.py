@@ -62,7 +62,7 @@ async def import_(request: TaskImportRequest, context: Context, tasks: TaskStore
         problem = f"it waits for {error.data['id']}, which does not exist; remove the dependency"
         item_number = int(str(error.data["item"]))
         raise line_error(items[item_number - 1].line, problem) from None
-    await tasks.connection.witness.reserve(context.workspace)
+    await tasks.connection.witness.reserve(context.workspace)  # so that no new id is reused after a data loss
     imported = [
         ImportedItem(item.line, f"t-{n}", state.decode()) for item, (n, state) in zip(items, outcomes, strict=True)
     ]

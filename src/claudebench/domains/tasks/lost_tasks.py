@@ -64,8 +64,8 @@ class OpenLoss(NamedTuple):
     """A data loss that the operator has not accepted, as stored under `loss`. Any further loss changes a field."""
 
     at_ms: str
-    certain: str
-    start: str
+    certain: str  # "1" if changes were lost, "0" if they may have been
+    start: str  # the log position after which changes are missing
     end: str
     number: str
 
@@ -264,6 +264,7 @@ async def review(  # noqa: PLR0917 - the services
     context.has_changed = bool(open_losses and (request.accept or request.recreate))  # an error can leave a part undone
 
     async def review_workspace(name: str, loss: OpenLoss) -> WorkspaceLoss:
+        """Accept one workspace's loss, or else list its affected tasks and create them again if requested."""
         result = WorkspaceLoss(name, loss.certain == "1", loss.start, [], "")
         origin = replace(context.origin(), workspace=name, idempotency=None)
         if request.accept:

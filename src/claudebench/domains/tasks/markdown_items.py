@@ -144,6 +144,7 @@ class BacklogReader:
         return self._items
 
     def _start_section(self, heading: SyntaxTreeNode) -> None:
+        """End the open sections at the heading's level or deeper, and open one. Subsections of "Done" are finished."""
         self._open_item = None
         level = int(heading.tag.removeprefix("h"))
         while self._sections[-1].level >= level:
@@ -182,6 +183,7 @@ class BacklogReader:
         self._sections[-1].prose += "\n".join(self._source(block)).rstrip() + "\n\n"
 
     def _add_items(self, list_block: SyntaxTreeNode) -> None:
+        """Add a list's items to the result. An indented one extends the item above it; one without words is skipped."""
         section = self._sections[-1]
         context = "" if section.is_finished else self._context(list_block)
         for node in list_block.children:
@@ -236,6 +238,7 @@ class BacklogReader:
         self._open_item.references += _find_references(block)
 
     def _is_checklist(self, block: SyntaxTreeNode) -> bool:
+        """Return whether a block is an unindented list in which at least one item has a checkbox."""
         if block.type not in _LISTS or _indentation(self._source(block)[0]) > 1:
             return False
         return any(checkbox for checkbox, _ in map(self._split_first_line, block.children))

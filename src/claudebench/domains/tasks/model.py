@@ -196,6 +196,7 @@ class TaskUpdateRequest(TaskRequest):
 
     @property
     def fence(self) -> tuple[str, str]:
+        """The instance id and epoch with which a script rejects a caller that no longer holds the task."""
         return script_fence(self.instance_id, self.epoch)
 
 
@@ -328,6 +329,7 @@ class HeldTaskRequest(TaskRequest):
 
     @property
     def fence(self) -> tuple[str, str]:
+        """The instance id and epoch with which a script rejects a caller that no longer holds the task."""
         return script_fence(self.instance_id, self.epoch)
 
 

@@ -79,6 +79,7 @@ class ReportStore:
     connection: Connection
 
     async def report(self, origin: Origin, request: TaskReportRequest) -> Change[TaskReportResult]:
+        """Store a task's progress, and append its output as an event. Only the task's holder may do this."""
         text = check_size("output", request.output.encode(), OUTPUT_BYTES_MAX)
         reported: dict[str, float | str] = {}
         if request.progress is not None:
@@ -87,6 +88,7 @@ class ReportStore:
             reported["message"] = request.message
         progress = _encode(reported) if reported else b""
         output = _encode(TaskOutputWritten(request.output)) if text else b""
+        # The next event repeats the unfinished last line, so that a secret split between two reports is masked.
         _, _, unfinished = request.output[-UNFINISHED_MAX:].rpartition("\n")
         arguments = (request.number, *request.fence, progress, output, len(text), unfinished)
         (position,) = await self.connection.change(REPORT, origin, *arguments)
@@ -126,7 +128,7 @@ class OutputRange(NamedTuple):
 
     begin: str
     end: str
-    is_open: bool
+    is_open: bool  # more output can follow
 
 
 class OutputPage(NamedTuple):

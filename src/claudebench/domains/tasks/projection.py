@@ -6,6 +6,9 @@ of text, metadata, result and error. A batch can be applied again, also to rows 
 `compare` ignores the end of a lease or a delay and the time of the last change, because neither a renewal nor a clock
 that is set back appends an event. A deleted or finished task may exist only in SQL, because the store deletes old
 finished tasks.
+
+A *chunk* is a range of tasks as the store had them at one log position. A position is (ms, seq), and each SQL row has
+the position of the last event that changed it.
 """
 
 from __future__ import annotations
@@ -112,8 +115,8 @@ class _TaskDoc(msgspec.Struct, rename="camel"):
 class TaskChange(msgspec.Struct):
     """The combined changes of a batch to one task."""
 
-    state: _TaskEvent | None = None
-    doc: Raw | None = None
+    state: _TaskEvent | None = None  # the last event that contains the state
+    doc: Raw | None = None  # the TaskSpec as JSON, only if the task was created in this batch
     text: str | None = None
     description: str | None = None
     arguments: str | None = None
@@ -121,7 +124,7 @@ class TaskChange(msgspec.Struct):
     metadata: dict[str, Raw] = {}
     result: str | None = None
     error: str | None = None
-    has_outcome: bool = False
+    has_outcome: bool = False  # `result` and `error` must be written, even if they are None
     deleted: bool = False
     position: StreamId = (0, 0)
 
@@ -240,6 +243,7 @@ class TaskProjection:
 
     @staticmethod
     def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
+        """Write a batch of events to SQL: a history row for each task event, and one combined change for each task."""
         changes: dict[int, TaskChange] = {}
         history: list[tuple[Any, ...]] = []
         for entry in events:
@@ -379,6 +383,7 @@ def _compare_row(n: int, stored: dict[str, Any] | None, recorded: Any) -> Record
 
 
 def _is_equal(name: str, stored: Any, recorded: Any) -> bool:
+    """Compare the values of the column `name` in the store and in SQL. JSON is compared by content."""
     if name in ("labels", "description"):  # the text is empty if they were removed, and null if there were none
         return bool((stored or "") == (recorded or ""))
     if stored == recorded or name not in JSON_COLUMNS or stored is None or recorded is None:

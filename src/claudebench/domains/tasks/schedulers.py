@@ -118,7 +118,7 @@ class CentralizedScheduler:
     def __init__(self, reservations: Reservations, workspace: str) -> None:
         self._reservations = reservations
         self._workspace = workspace
-        self._asking: set[str] = set()
+        self._asking: set[str] = set()  # workers that have found no task since the last round
         self._woken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -150,6 +150,7 @@ class CentralizedScheduler:
         self._woken.set()
 
     async def _run(self) -> None:
+        """Reserve tasks in rounds until cancelled. A message wakes the leader early; other servers retry on a timer."""
         while True:
             self._woken.clear()
             asking = self._asking
@@ -197,7 +198,7 @@ class Schedulers:
     _is_stopping: bool = False
 
     def update(self, workspace: str, *, is_needed: bool) -> None:
-        """Start or stop taking part in a workspace."""
+        """Start or cancel this server's scheduler for a workspace. None is started while the server stops."""
         task = self.running.get(workspace)
         if task and not is_needed and not task.cancelling():
             task.cancel()
@@ -232,6 +233,7 @@ class Schedulers:
         return strategy(self.reservations, workspace)
 
     def _remove(self, workspace: str, task: asyncio.Task[None]) -> None:
+        """Forget an ended scheduler, and log its error. The next `update` starts a new one if it is still needed."""
         del self.running[workspace]
         if task.cancelled():
             return

@@ -58,7 +58,7 @@ class StalledQueues:
     async def check(self, workspace: str, waiting_ms: int) -> int:
         """Return the number of tasks in stalled queues. The oldest ready task has waited for `waiting_ms`.
 
-        It calls the store only if a task has waited for a minute, and then every 30 seconds.
+        It calls the store only if a task has waited for a minute, and then at most every 30 seconds.
         """
         if waiting_ms < STALLED_MS:
             self._checked.pop(workspace, None)
@@ -70,9 +70,9 @@ class StalledQueues:
         return stalled
 
     async def find(self, workspace: str) -> int:
-        """Report the queues that all calls of the last minute found stalled. Return the number of stalled tasks."""
+        """Return the number of stalled tasks. Emit `queue.stalled` for queues that have been stalled for a minute."""
         origin = Origin(workspace, given_ms=self.given_ms())
         stalled, events = await self.connection.run(STALLED_QUEUES, workspace, *origin.script_arguments)
         if events:
-            self.connection.on_change(workspace)
+            self.connection.on_change(workspace)  # mark the workspace as changed; `connection.run` does not
         return int(stalled)

@@ -1,4 +1,9 @@
-"""Calls the Lua scripts of tasks: one script per method, which makes the change and appends its event."""
+"""Calls the Lua scripts of tasks: one script per method, which makes the change and appends its event.
+
+`n` is a task's number: 7 for `t-7`. `origin` names the workspace and the caller. `fence` is the caller's instance id
+and the epoch of its claim, with which a script rejects a former holder. A `Change` is a result with its event's log
+position. `given_ms` replaces the store's clock in tests.
+"""
 
 from __future__ import annotations
 
@@ -151,7 +156,7 @@ class TaskStore:
     async def create(self, origin: Origin, task: TaskToCreate) -> Change[model.Task]:
         reply = await self.connection.change(CREATE, origin, *self.creation_arguments(task))
         position, n, row, traceparent = reply
-        await self.connection.witness.reserve(origin.workspace, n)
+        await self.connection.witness.reserve(origin.workspace, n)  # so that the id is not reused after a data loss
         created = read_task(n, StoredTask(task.doc.encode(), row))
         created.traceparent = traceparent.decode() or UNSET  # a repeated call returns the first call's traceparent
         return Change(position.decode(), created)
@@ -160,6 +165,8 @@ class TaskStore:
         self, origin: Origin, claims_max: int, lease_ms: int | None, halted: str = "", awaited: Sequence[str] = ()
     ) -> Change[model.TaskClaimResult]:
         """Claim up to `claims_max` tasks for the actor of `origin`.
+
+        With `awaited`, only those tasks and their dependencies are claimed, even beyond the instance's capacity.
 
         Raises:
             Conflict: agents are halted, for the reason `halted`.
@@ -211,12 +218,15 @@ class TaskStore:
     async def release(
         self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0, *, counted: bool = True
     ) -> Change[model.Task]:
+        """Return a task to its queue after `delay_ms`. Too many `counted` releases make it a dead letter."""
         return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
 
     async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
+        """Release a task until a user has answered the question `text`."""
         return _task_change(await self.connection.change(ASK, origin, n, *fence, _encode(text), kind))
 
     async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
+        """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
         n = model.task_number(request.id)
         epoch = "" if request.epoch is None else request.epoch
         text = _encode(request.text) if request.text else ""
@@ -233,7 +243,7 @@ class TaskStore:
             member = who.member  # text that one user wrote must not run on another user's machine
         packed = pack_tasks(parts, member, parent_id=parent.id, **inherited)
         reply = await self.connection.change(SPLIT, origin, n, *fence, *packed, self.queue_max, self.priority_aging)
-        await self.connection.witness.reserve(origin.workspace)
+        await self.connection.witness.reserve(origin.workspace)  # so that no new id is reused after a data loss
         return _task_change(reply)
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
@@ -250,6 +260,7 @@ class TaskStore:
         return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
     async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, is_person: bool) -> Change[model.Task]:
+        """Reset a finished task to pending. Only a user (`is_person`) may retry a dead letter."""
         return _task_change(
             await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(is_person))
         )
@@ -259,6 +270,7 @@ class TaskStore:
         return Change(position.decode(), model.TaskDeleteResult(f"t-{n}", deleted=True))
 
     async def get(self, workspace: str, n: int) -> model.Task:
+        """Return a task, with the ids of its parts and of the tasks that wait for it."""
         *stored, children, waiting = await self.connection.run(GET, workspace, n)
         task = read_task(n, StoredTask(*stored))
         task.children = [f"t-{child.decode()}" for child in children] or UNSET
@@ -266,6 +278,7 @@ class TaskStore:
         return task
 
     async def list(self, workspace: str, request: model.TaskListRequest) -> model.TaskPage:
+        """Return a page of matching tasks. Its cursor has the query's hash, and the score and number to resume at."""
         query_hash = request.query_hash()
         total, exact, more, score, last, *fields = await self.connection.run(LIST, workspace, _pack(_query(request)))
         # list.lua returns nine values for each task.
@@ -286,7 +299,7 @@ class TaskStore:
 
     async def apply_aging(self, workspace: str) -> None:
         """Order the queues of a workspace by `priority_aging`, if they were ordered by another setting."""
-        while await self.connection.run(SET_AGING, workspace, "", self.priority_aging):
+        while await self.connection.run(SET_AGING, workspace, "", self.priority_aging):  # each call reorders one batch
             pass
 
     async def retire(self, workspace: str, given_ms: str = "") -> int:

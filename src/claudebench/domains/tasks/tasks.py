@@ -41,7 +41,7 @@ async def create(
     # Tasks with a type skip loop detection: they are function calls, and a program can need many equal ones.
     with loops.watch(context.caller, [] if request.type else [request]):
         if not (task.depends_on or task.delay_ms or task.run_at_ms):
-            waiting.expect(context.workspace, task.sig)
+            waiting.expect(context.workspace, task.sig)  # wake a waiting claim early; `sig` names the task's queue
         return context.record_change(await tasks.create(context.origin(), task))
 
 
@@ -151,7 +151,7 @@ async def claim(
     if change.result.claimed:
         span = current_span()
         if span:
-            span.add(claimed=True)
+            span.add(claimed=True)  # otherwise `trace.list` hides this call as routine polling
     return context.record_change(change)
 
 

@@ -9,6 +9,9 @@ the waiting instances alive, and returns their roles, which can change while the
 
 While the leader assigns all tasks (`schedulers.py`), a claim is woken when a task is reserved for its
 instance.
+
+`required` is the name of a task's queue, such as `@resize,gpu,~ada`: its type, roles and member. An instance's `roles`
+are written likewise, with a comma at each end.
 """
 
 from __future__ import annotations
@@ -113,7 +116,7 @@ class ClaimQueue:
     claims: dict[str, WaitingClaim] = field(default_factory=dict)
     groups: WeakValueDictionary[str, RoleGroup] = field(default_factory=WeakValueDictionary)
     subscribing: asyncio.Task[None] = field(init=False)
-    used_s: float = 0.0
+    used_s: float = 0.0  # monotonic time of the last use; see LINGER_S
     listener: Callable[[str], object] | None = None
     is_assigned: bool = False
     expected: str | None = None
@@ -129,7 +132,7 @@ class ClaimQueue:
         if message.startswith(INSTANCE):
             claim = self.claims.get(message.removeprefix(INSTANCE))
             if claim:
-                claim.group.missed += 1
+                claim.group.missed += 1  # makes the claim try again if it is in an attempt right now
                 claim.wake()
         elif self.claims and not self.is_assigned and not message.startswith(IDLE):
             if message == self.expected:
@@ -190,7 +193,7 @@ class WaitingClaims:
             message = "too many claims wait for a task; use fewer workers, or claim without waitMs"
             raise LimitReached(message, reason="waiting", limit=CLAIMS_MAX)
         woken = asyncio.get_running_loop().create_future()
-        claim = WaitingClaim(next(self._numbers), instance, queue.group(""), woken)
+        claim = WaitingClaim(next(self._numbers), instance, queue.group(""), woken)  # `_update` sets its real group
         queue.claims[instance] = claim
         claim.is_over = self._is_stopping
         try:
@@ -202,6 +205,7 @@ class WaitingClaims:
             if claim.required is not None:  # it was woken, but did not try
                 queue.wake(claim.required)
             queue.used_s = monotonic()
+        # The client has gone. Only with an idempotency key could it repeat the call and still receive its tasks.
         if change.result.claimed and context.is_closed and not context.metadata.idempotency_key:
             await self._release(context, instance, change.result)
         return change

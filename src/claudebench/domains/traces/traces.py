@@ -1,4 +1,7 @@
-"""`trace.*`: reads the spans of a trace from the memory of all servers, and its events from the log."""
+"""`trace.*`: reads the spans of a trace from the memory of all servers, and its events from the log.
+
+A *span* is one timed step. A *part* of a trace has the spans of one request, delivery or background job on one server.
+"""
 
 from __future__ import annotations
 
@@ -130,6 +133,7 @@ class TraceMemory:
         return summarise_spans(part.trace_id, spans, is_slow=not part.is_running and part.is_slow)
 
     def _convert(self, span: Span, part: TracePart) -> TraceSpan:
+        """Convert a span for a reply, from performance-counter nanoseconds to Unix microseconds."""
         return TraceSpan(
             id=span.span_id,
             kind=span.kind,
@@ -168,6 +172,7 @@ def _is_poll(part: TracePart) -> bool:
 
 
 def _matches(query: TraceQuery, part: TracePart) -> bool:
+    """Return whether `trace.list` shows a part: if it matches `about`, or without `about` if it is no routine poll."""
     if part.command.startswith("trace."):  # a request that reads traces
         return False
     if not query.about:
@@ -267,6 +272,7 @@ class TraceReader:
         return TraceTree(ids[0], spans, events, replies.missing, dropped)
 
     async def _find_events(self, id_prefix: str, periods_us: list[Period], workspaces: list[str]) -> list[TraceEvent]:
+        """Search these workspaces for a trace's events. An empty list stands for all recently changed workspaces."""
         names = workspaces or await self.workspaces.recently_changed(OWN_AGENT)
         reads = _share_reads(names)
         per_workspace = await asyncio.gather(

@@ -166,7 +166,7 @@ async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots)
     """List the latest tool calls that have changed a checkout. Needs the operator token."""
     if not snapshots.folder.exists():
         return model.SavedCalls([])
-    await snapshots.finish_ends()
+    await snapshots.finish_ends()  # wait until the calls that have just ended are recorded
     workspace = "" if request.all_workspaces else context.workspace
     return cast("model.SavedCalls", await snapshots.request("list_calls", workspace, request.target, request.limit))
 
@@ -177,6 +177,7 @@ async def preview(
 ) -> model.UndoPlan:
     """Return what `undo.apply` would do with each file. Needs the operator token."""
     selection = await _build_selection(request, context, snapshots, checkouts)
+    # Without a fingerprint, nothing is changed.
     return cast("model.UndoPlan", await snapshots.request("undo", selection))
 
 

@@ -3,6 +3,8 @@
 A budget's amount is a setting. Each task or day under that budget also has a state hash in the store, which holds its
 raised limit and the notices already sent. Every check compares the limit with the recorded usage, so nothing has to be
 reset when a new day begins.
+
+`Halts`, the service that stops agents, caches the configured amounts. A *member* is a user of a shared server.
 """
 
 from __future__ import annotations
@@ -93,7 +95,7 @@ async def set_budgets(request: SetBudgets, context: Context, halts: Halts) -> Bu
         await _get_and_set(halts, SETTINGS_KEY, f"{member}/{kind}", text)
         context.has_changed = True
         await _emit_event(halts, context, "budget.changed", BudgetLimit(kind, text, member))
-    await halts.servers.confirm(TOPIC)
+    await halts.servers.confirm(TOPIC)  # wait until the servers have reloaded the budgets
     return msgspec.convert(await context.call("budget.get"), BudgetList)
 
 
@@ -148,7 +150,7 @@ async def check(
     task = task_number(request.task_id) if request.task_id else 0
     instance = context.metadata.instance_id
     warnings = []
-    await counter.wait(context.metadata.session_id)
+    await counter.wait(context.metadata.session_id)  # so that the session's latest requests are included
     if request.tool and instance and not task:
         owner = await usage.find_owner(context.workspace, instance)
         task = owner.task

@@ -1,4 +1,7 @@
-"""Delivers events to webhooks. Each enabled webhook is a subscription of every server process."""
+"""Delivers events to webhooks. Each enabled webhook is a subscription of every server process.
+
+A webhook with a `format` (ntfy or Slack) receives *notices* instead: short texts about questions that wait for a user.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +68,8 @@ class WebhookSubscriptions:
 
     async def subscriptions(self, workspace: str) -> list[Subscription]:
         """Return one subscription for each enabled webhook.
+
+        They are cached, and reloaded at most every `REFRESH_INTERVAL_S`, less often if there are many workspaces.
 
         Raises:
             ClaudeBenchError: the store is unavailable.
@@ -133,6 +138,7 @@ class WebhookSubscriptions:
         }
 
     def _subscription(self, webhook: StoredWebhook) -> Subscription:
+        """Create the subscription that sends a webhook's events, with its retry and concurrency limits."""
         return Subscription(
             webhook.group,
             tuple(webhook.doc.events),
@@ -140,7 +146,7 @@ class WebhookSubscriptions:
             retries=webhook.doc.retries,
             backoff=BACKOFF,
             timeout_s=SEND_TIMEOUT_S + 5.0,
-            registers=False,
+            registers=False,  # the script that added the webhook has created its consumer group
             stats=self.stats,
             slots=asyncio.Semaphore(REQUESTS_MAX),
         )

@@ -108,6 +108,7 @@ def _error_text(error: OSError) -> str:
 
 
 async def _read_response(response: httpcore2.Response) -> WebhookResponse:
+    """Return the status and the Retry-After header. The body is read only if the status is not a success."""
     result = WebhookResponse(response.status)
     for name, value in response.headers:
         if name.lower() == b"retry-after":

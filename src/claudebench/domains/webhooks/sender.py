@@ -98,6 +98,7 @@ class WebhookMessage:
 
     @classmethod
     def ping(cls, webhook: StoredWebhook, workspace: str, link: str) -> WebhookMessage:
+        """Build the message for `webhook.test`: a ping event, or for Slack and ntfy a sample notice with `link`."""
         now_ms = int(time() * 1000)
         if webhook.doc.format:
             return cls.notice(webhook, f"ping-{now_ms}", "This is a test. No agent waits for your answer.", link)
@@ -171,6 +172,7 @@ class WebhookSender:
     async def _post_to(
         self, address: str, target: WebhookTarget, webhook: StoredWebhook, message: WebhookMessage
     ) -> WebhookResponse:
+        """Sign a message, and post it to an IP address that has been checked. The request is a span of the trace."""
         # Imported on first use, because most servers have no webhooks and the HTTP library slows down their start.
         from claudebench.domains.webhooks.http_client import post  # noqa: PLC0415
 
