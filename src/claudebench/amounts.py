@@ -46,7 +46,7 @@ def describe_usage(row: dict[str, Any]) -> str:
     """Return a row of `usage.list` as `4.1 M tokens, about $6.20`, or '' if no agent has worked."""
     if not row.get("requests"):
         return f"usage {UNKNOWN}" if row.get("unknown") else ""
-    unpriced = row.get("unpriced", 0)
+    unpriced = row.get("unpriced", 0)  # the number of requests whose model has no known price
     has_cost = unpriced < row["requests"]
     dollars = row["microdollars"] / MICRODOLLARS_PER_DOLLAR if has_cost else None
     text = f"{format_tokens(row['total'])}, {format_cost(dollars)}"

@@ -128,7 +128,10 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         return instance.removeprefix(f"{OWNER}/") if "/" in instance else self.own_name(instance)
 
     def name_host(self, address: str) -> str:
-        """Return a name for the caller's machine. A member's address is not used: it can be shared, or a proxy's."""
+        """Return a name for the caller's machine: `alice@laptop` for a member, and `address` for the owner.
+
+        A member's address would not identify a machine, because it can be shared or belong to a proxy.
+        """
         return f"{self.member}@{self.machine}" if self.member else address
 
     def name_author(self, instance: str) -> str:

@@ -28,6 +28,7 @@ FILE = "config.toml"
 PREFIX = "CLAUDEBENCH_"
 SECRET_NAMES = frozenset({"token"})
 CLIENT_NAMES = frozenset({"url", "token_file", "hook_token", "server_user", "task"})
+"""`CLAUDEBENCH_*` variables that only clients read. A server ignores them instead of rejecting them as unknown."""
 INTERNAL_NAMES = frozenset({"timeouts"})
 """Settings for tests, which the reference and `config show` leave out."""
 NOTIFY_AFTER_MS = 20_000
@@ -311,19 +312,22 @@ def sources() -> dict[str, str]:
 
 
 def _environment_settings() -> dict[str, str]:
+    """Return the settings in `CLAUDEBENCH_*` variables, by setting name. Raise SettingsError for an unknown name."""
     values = {name: value for name, value in os.environ.items() if name.upper().startswith(PREFIX)}
     for name in values:
         if name != name.upper():
             raise SettingsError(f"{name} in the environment is not a setting; write it in capitals: {name.upper()}")
     values = {name.removeprefix(PREFIX).lower(): value for name, value in values.items()}
     _check_names(values.keys() - CLIENT_NAMES, "the environment", prefix=PREFIX)
-    if values.get("token", "").startswith(("cbm_", "cba_", "cbt_")):  # of a member or a task, for another server
+    # A member's or a task's token is a client credential. It must not become the token that this server requires.
+    if values.get("token", "").startswith(("cbm_", "cba_", "cbt_")):
         del values["token"]
     # An empty variable is the same as an unset one.
     return {name: value for name, value in values.items() if value and name not in CLIENT_NAMES}
 
 
 def _file_settings() -> dict[str, Any]:
+    """Return the settings in the user's `config.toml`, or {} without that file. Only their names are validated."""
     path = user_file()
     try:
         values = tomli.loads(path.read_text(encoding="utf-8"))
@@ -338,6 +342,8 @@ def _file_settings() -> dict[str, Any]:
 
 
 def _check_names(names: Iterable[str], where: str, prefix: str = "") -> None:
+    """Raise SettingsError for a name that is not a setting. With `prefix`, the message spells it as a variable."""
+
     def shown(name: str) -> str:
         return f"{prefix}{name.upper()}" if prefix else name
 

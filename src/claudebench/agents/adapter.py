@@ -84,7 +84,11 @@ class Adapter(Protocol):
         """Return the command for an event, or None to ignore the event."""
 
     def answer(self, event: Json, result: Json) -> Json:
-        """Return the reply to the agent for a command's result."""
+        """Return the reply to the agent for a command's result.
+
+        The result for a tool call has the guard's `decision`. Other results can have `context`, a text for the model,
+        or at the end of a turn an `offer`, a text that makes the agent continue.
+        """
 
     def refusal(self, event: Any, reason: str) -> Json:
         """Return the reply that denies an event, for errors of the guard itself. The event can be malformed."""

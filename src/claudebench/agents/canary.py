@@ -1,4 +1,4 @@
-"""Tests the guard with one session of an installed client, in which a scripted model replaces the real one.
+"""The canary: tests the guard in one session of an installed agent (the client), with a scripted model as its LLM.
 
 The session has a temporary home folder. It gets the entries of claudebench from the user's settings, and the settings
 that can switch them off. It gets no account and no other hook or server of the user, so it costs nothing and leaves
@@ -98,7 +98,11 @@ def _is_listening(url: str) -> bool:
 
 
 def _write_home(home: Path, session: CanarySession, url: str) -> None:
-    """Write the session's files into the temporary home, with all requests redirected to the hidden workspace."""
+    """Write the session's files and a fake `sudo` into the temporary home.
+
+    The hooks and tools are redirected to `CHECK_WORKSPACE`, which overviews hide, so the test does not appear among the
+    user's sessions.
+    """
     hidden_url = f"{url}/w/{CHECK_WORKSPACE}"
 
     def add_url_option(agent_option: re.Match[str]) -> str:

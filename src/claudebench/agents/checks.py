@@ -1,4 +1,7 @@
-"""Checks whether the guard and the tools work in each agent, for `claudebench init` and `claudebench doctor`."""
+"""Checks whether the guard and the tools work in each agent, for `claudebench init` and `claudebench doctor`.
+
+The client is the agent's installed program. The canary (`canary.py`) is a test session of it with a scripted model.
+"""
 
 from __future__ import annotations
 
@@ -72,10 +75,10 @@ def check_sandbox(agent: Agent, home: Path) -> AgentCheck | None:
 def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
     """Run the checks at the same time, because clients take seconds to start."""
     with ThreadPoolExecutor() as threads:
-        yield from threads.map(lambda agent: check(agent, home), _with_second_versions(agents))
+        yield from threads.map(lambda agent: check(agent, home), _with_opencode2(agents))
 
 
-def _with_second_versions(agents: Iterable[Agent]) -> Iterator[Agent]:
+def _with_opencode2(agents: Iterable[Agent]) -> Iterator[Agent]:
     """Yield the agents, and also `opencode2` if it is installed as a separate program beside `opencode`."""
     for agent in agents:
         yield agent
@@ -154,7 +157,7 @@ def _check_settings(agent: Agent, home: Path) -> AgentCheck:
 
 
 def _check_mods(agent: Agent) -> AgentCheck | None:
-    """Return a warning if a mod of Claude Code can overrule the guard, or None if no mod can."""
+    """Return a warning if a mod (a plugin with code that runs inside Claude Code) can overrule the guard, or None."""
     program = agent.find_program()
     try:
         mods = find_overruling_mods(program) if program else []
@@ -197,6 +200,7 @@ def _check_client(agent: Agent, home: Path) -> AgentCheck:
 
 
 def _check_canary(agent: Agent, program: str, home: Path) -> AgentCheck:
+    """Run a test session, and report whether the agent obeyed a denial and a rewrite, and could call our tools."""
     result = run_canary(agent.name, program, home)
     name = agent.program
     if result.problem:
@@ -236,17 +240,20 @@ def _find_claude_problem(home: Path, directory: Path, *, is_forced: bool = False
     """Return why a Claude Code session in `directory` would not call the server in the user's settings, or None."""
     settings = claude_code.user_settings(home)
     server = urlsplit(find_hook_url(read_object(decode(settings.read_bytes())))).netloc
+    # `files_of` expects a hook event, and finds the user's folder from the transcript's path.
     session = {"cwd": str(directory), "transcript_path": f"{settings.parent}/projects/"}
     return settings_check.find_problem(settings_check.files_of(session), server, is_forced=is_forced)
 
 
 def _check_claude(_program: str, home: Path) -> AgentCheck | None:
+    """Return a failed check if Claude Code's settings disable our hooks in the working directory, or None."""
     if problem := _find_claude_problem(home, Path.cwd()):
         return AgentCheck("claude", "error", f"not guarded in this directory: {problem}", "correct these settings")
     return None
 
 
 def _check_codex(program: str, home: Path) -> AgentCheck | None:
+    """Return a failed check unless the user has trusted our hooks, since Codex silently ignores untrusted ones."""
     if is_trusted(program, user_folder(codex.AGENT, home) / codex.CONFIG, home):
         return None
     message = 'open it once and choose "Trust all" for the hooks, until then nothing is guarded there'

@@ -55,7 +55,11 @@ def build_call(command: str, event: Json, agent: str, /, **params: Any) -> HookC
 def read_tool_call(
     event: Json, agent: str, sender: HookSender, *, can_ask: bool, can_rewrite: bool = True, dialog: Dialog = "open"
 ) -> HookCall:
-    """Return the command that decides on a tool call."""
+    """Return the command that decides on a tool call.
+
+    `can_ask` and `can_rewrite` state whether the agent obeys a reply that asks the user, or that changes the call's
+    input. `dialog` is when the agent shows its own permission dialog.
+    """
     abilities = {"canAsk": can_ask, "canRewrite": can_rewrite, "dialog": dialog}
     return build_call("hook.pre_tool", event, agent, **_read_call(event, sender), **abilities)
 
@@ -127,7 +131,11 @@ def read_event(name: str, event: Json, agent: str) -> HookCall:  # noqa: C901 - 
 
 
 def _read_exit(event: Json, agent: str) -> tuple[str, bool] | None:
-    """Return the shell command that has ended and whether it succeeded, or None if the event does not show that."""
+    """Return the shell command that has ended and whether it succeeded, or None if the event does not show that.
+
+    Each agent reports success differently. Codex does not report it at all, so its result is known only for a command
+    that ends with `PROOF`, which prints a marker on success.
+    """
     match event.get("tool_input"), agent, event.get("tool_response"):
         case {"command": str(line)}, "claude-code", dict({"interrupted": False} as result):
             # It also reports success for a command that is still running, and for exit code 1 of grep or test.
@@ -144,12 +152,17 @@ def _read_exit(event: Json, agent: str) -> tuple[str, bool] | None:
 
 
 def _read_turn(event: Json) -> Json:
+    """Return the `turnId` parameter, which Codex calls `turn_id` and Claude Code `prompt_id`, or {} without one."""
     turn = event.get("turn_id") or event.get("prompt_id")
     return {"turnId": turn[:EVENT_NAME_MAX]} if isinstance(turn, str) else {}
 
 
 def _read_tool_result(event: Json) -> tuple[str, Json]:
-    """Return the command and its parameters for a tool that has run."""
+    """Return the command and its parameters for a tool that has run.
+
+    A tool that writes the agent's todo list gets a todo command. `goesOn` marks a call that continues in the
+    background.
+    """
     todos = _todos_of(event)
     if todos is not None:
         command = "hook.todo_write" if event.get("tool_name") in _TODO_LISTS else "hook.todo_change"

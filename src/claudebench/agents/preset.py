@@ -61,7 +61,10 @@ def describe_call(tool: str, parameters: Any) -> str:
 
 
 def record_retry(ending: Ending, wait_s: float) -> str:
-    """Record that the agent waits before it repeats a request, and return a line about it."""
+    """Return a line about an agent that waits before it repeats a request to its model.
+
+    A wait above `LONG_WAIT_S` is also recorded in `ending` as a usage limit, which makes the worker stop the agent.
+    """
     if wait_s > LONG_WAIT_S:
         ending.limit_resets_at = time.time() + wait_s
     return f"the model has refused a request; the next one follows in {wait_s:.0f} s"

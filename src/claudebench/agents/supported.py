@@ -82,7 +82,11 @@ def select_agents(names: Iterable[str], home: Path) -> list[Agent]:
 def settings_files(
     agents: Iterable[Agent], link: ServerLink, home: Path, repository: Path | None
 ) -> list[SettingsFile]:
-    """Return the settings files of these agents for the scope of the link."""
+    """Return the agents' settings files for `link.scope`: the administrator's, the repository's or the user's.
+
+    Each file is labelled with its agent. A user's file also gets a stable name, by which it is found again after the
+    agent's folder has been moved.
+    """
     if link.scope == "managed":
         return [file._replace(agent="claude-code") for file in managed_files(link)]
     if link.scope == "project" and repository:

@@ -92,9 +92,9 @@ class Transcript:
         self.path = path
         self._reader = reader
         self.offset = 0
-        self.checksum = 0
-        self.state: dict[str, Any] = {}
-        self.has_more = False
+        self.checksum = 0  # of the bytes just before `offset`, to detect a replaced file
+        self.state: dict[str, Any] = {}  # what the reader's `parse` keeps between lines
+        self.has_more = False  # whether the last `read` stopped at a size limit, so that more lines may follow
 
     def read(self) -> dict[str, Any]:
         """Return the next complete lines as parameters of `usage.report`, or {}. Repeat it while `has_more`."""

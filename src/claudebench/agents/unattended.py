@@ -39,12 +39,13 @@ class AgentProgram(Program):
         super().__init__(command)
         self.agent = agent
         self.name = name
-        self.url = ""
+        self.url = ""  # the server that must guard the agent; set by the module's `require_guard`
         self._preset = PRESETS[agent]
         self._is_custom = is_custom
         self.has_hooks = not is_custom  # a custom command need not begin a session
 
     def launch(self, assignment: Assignment) -> Launch:
+        """Return the command, input and variables for one run. Raise Unguarded if the guard would not check it."""
         self.require_guard(assignment.directory)
         if self._is_custom:
             return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
@@ -59,6 +60,7 @@ class AgentProgram(Program):
         return line
 
     def finish(self, ending: Ending) -> None:
+        """Complete the result of a run that has exited. An error or a usage limit makes its exit code non-zero."""
         self._preset.finish(ending)
         if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
             ending.code = ending.code or 1

@@ -132,6 +132,7 @@ def find_user_token(client: TerminalClient) -> str:
 
 
 def _print_age(age_s: int) -> None:
+    """Warn that the server has returned a cached result, because it could not produce a current one."""
     print_note(f"the server has no current result; this one is {age_s} s old")
 
 
@@ -176,7 +177,7 @@ class TerminalClient(client.Client):
         until_s = monotonic() + self.timeout_s
         connection = self._connect(until_s)
         try:
-            headers = connection.exchange(self._live_line, b"", until_s).headers
+            headers = connection.exchange(self._health_request_line, b"", until_s).headers
             if DATA_DIR_HEADER not in headers or find_peer_user(connection.socket) != os.geteuid():
                 return ""
             token = read_token_file(Path(unquote(headers[DATA_DIR_HEADER].decode("latin-1")), "token"))
@@ -195,7 +196,7 @@ class TerminalClient(client.Client):
         """Return whether the server belongs to another user of this machine, who must not receive a token."""
         until_s = monotonic() + self.timeout_s
         with suppress(OSError, Unavailable, TimedOut), closing(self._connect(until_s)) as connection:
-            connection.exchange(self._live_line, b"", until_s)
+            connection.exchange(self._health_request_line, b"", until_s)
             try:
                 check_server_user(self.url, connection.socket)
             except SettingsError:
@@ -231,6 +232,7 @@ class TerminalClient(client.Client):
                 return user_client._send(body, read, Attempts(left_s, retries=False))  # noqa: SLF001 - of the same class
 
     def _read_stream(self, line: bytes) -> Iterator[bytes]:
+        """Yield the parts of a streamed response. If it is refused, try again with the user's personal token."""
         try:
             yield from super()._read_stream(line)
         except Unauthorized as error:
@@ -250,6 +252,8 @@ class TerminalClient(client.Client):
         user_client = self._find_user_client()
         if not user_client:
             return None
+        # `right`: the command is not for agents. `token`: the server wants a valid token. `person`: this particular
+        # change, such as retrying a dead letter, needs a member or the operator.
         reason = refusal.data.get("reason")
         if self.acts_as_user == "always" or reason in {"right", "token"}:
             return user_client
@@ -289,7 +293,7 @@ class TerminalClient(client.Client):
             ClaudeBenchError: the error that the server returned, or Unavailable when the stream ends.
         """
         stream = EventStream(types, after, on_gap=None)
-        for part in self._read_stream(stream.begin(self._root)):
+        for part in self._read_stream(stream.begin(self._workspace_path)):
             yield from stream.split(part)
 
     def request_login(self, *, is_phone: bool) -> dict[str, str]:
@@ -303,15 +307,16 @@ class TerminalClient(client.Client):
         until_s = monotonic() + self.timeout_s
         without_token = TerminalClient(**self.options() | {"token": ""})  # `CLAUDEBENCH_TOKEN` may be an agent's
         sender = without_token._find_user_client() or self
-        line = b"POST %b/session%b" % (self._base, b"?phone" if is_phone else b"")
+        line = b"POST %b/session%b" % (self._base_path, b"?phone" if is_phone else b"")
         reply: dict[str, str] = self._read(sender._exchange(line, b"{}", until_s), json.loads)  # noqa: SLF001
         if "loginCode" not in reply:
             raise from_wire(reply)
         return reply
 
     def _forget_connections(self) -> None:
+        """Drop the idle connections and the cached user client, which would keep the old headers or workspace."""
         self.close()
-        self._begin_process()
+        self._reset_pool()
 
 
 def select_workspace_of(client: TerminalClient, agent: str) -> None:
@@ -324,7 +329,11 @@ def select_workspace_of(client: TerminalClient, agent: str) -> None:
 
 
 def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
-    """Run a command as the agent session that started this process, or else in a session for the user."""
+    """Run a command as the agent session that started this process, or else in a session for the user.
+
+    The server refuses the first attempt with the reason `session` if it finds no such agent. The client keeps the
+    session's headers for its later calls.
+    """
     client.add_headers(_agent_headers())
     try:
         return client.call(method, metadata, **params)

@@ -132,7 +132,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         attempts = calls.Attempts(self.timeout_s, retries=self._retries)
         while True:
             try:
-                async with aclosing(self._read_stream(stream.begin(self._root))) as parts:
+                async with aclosing(self._read_stream(stream.begin(self._workspace_path))) as parts:
                     async for part in parts:
                         # Once data has arrived, reconnect without a time limit.
                         attempts = calls.Attempts(inf, retries=self._retries)
@@ -186,13 +186,13 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         have the same timeout and are made in this iteration of the event loop.
         """
         shared = None
-        if pool.sharing:
-            shared = pool.shared
+        if pool.shareable_calls:
+            shared = pool.latest_shared_request
             can_join = shared and shared.is_open and shared.timeout_s == timeout_s
             if not can_join:
                 shared = SharedRequest(self._exchange, timeout_s, attempts.until_s)
-                pool.shared = shared
-        pool.sharing += 1
+                pool.latest_shared_request = shared
+        pool.shareable_calls += 1
         try:
             return await self._send(body, calls.read_result, attempts, shared)
         except ClaudeBenchError as error:
@@ -200,12 +200,15 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 error.trace_id = calls.read_trace_id(body) or error.trace_id
             raise
         finally:
-            pool.sharing -= 1
+            pool.shareable_calls -= 1
 
     async def _send(
         self, body: bytes, read: Callable[[bytes], T], attempts: calls.Attempts, shared: SharedRequest | None = None
     ) -> T:
-        """Send a request and decode the reply with `read`. Retry until `attempts` gives up and raises the error."""
+        """Send a request and decode the reply with `read`. Retry until `attempts` gives up and raises the error.
+
+        The first attempt joins the batch `shared`, if there is one. Retries are sent alone, as it is closed by then.
+        """
         while True:
             try:
                 response = None
@@ -218,11 +221,15 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 await asyncio.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
     async def _exchange(self, body: bytes, until_s: float) -> Response:
+        """Send one RPC request on a pooled connection. There is no retry.
+
+        After any failure the connection is closed, because a late response would be mistaken for the next request's.
+        """
         idle = self._find_pool().idle
         connection = _take_usable(idle) or await self._connect(until_s)
         try:
             async with asyncio.timeout_at(until_s):
-                response = await connection.exchange(self._rpc_line, body)
+                response = await connection.exchange(self._rpc_request_line, body)
         except OSError as error:
             connection.close()
             raise self._no_reply(error) from None
@@ -243,7 +250,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 connection = await open_connection(self._address)
                 connection.headers = self._headers
                 if self._token:
-                    response = await connection.exchange(self._live_line, b"")
+                    response = await connection.exchange(self._health_request_line, b"")
                     connection.headers = self._authorize(connection.socket, response)
         except BaseException as error:
             if connection:

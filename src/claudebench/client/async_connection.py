@@ -28,7 +28,7 @@ class AsyncConnection(asyncio.Protocol):
         self.headers = b""
         self.is_usable = True
         self._reader = ResponseReader()
-        self._response: asyncio.Future[Response] | None = None
+        self._pending_response: asyncio.Future[Response] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
@@ -37,11 +37,11 @@ class AsyncConnection(asyncio.Protocol):
         set_options(self.socket)
 
     def data_received(self, data: bytes) -> None:
-        """Parse a part of the response."""
+        """Parse a part of the response, and wake `exchange` once it is complete. Invalid data closes the connection."""
         try:
             response = self._reader.feed(data)
-            if response and self._response and not self._response.done():
-                self._response.set_result(response)
+            if response and self._pending_response and not self._pending_response.done():
+                self._pending_response.set_result(response)
         except OSError as error:
             self.connection_lost(error)
             self.close()
@@ -49,8 +49,8 @@ class AsyncConnection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """Fail the current request."""
         self.is_usable = False
-        if self._response and not self._response.done():
-            self._response.set_exception(error or ConnectionResetError("the server closed the connection"))
+        if self._pending_response and not self._pending_response.done():
+            self._pending_response.set_exception(error or ConnectionResetError("the server closed the connection"))
 
     async def exchange(self, line: bytes, body: bytes) -> Response:
         """Send a request, such as `POST /rpc`, and return the response.
@@ -58,9 +58,9 @@ class AsyncConnection(asyncio.Protocol):
         Raises:
             OSError: there is no complete response.
         """
-        self._response = asyncio.get_running_loop().create_future()
+        self._pending_response = asyncio.get_running_loop().create_future()
         self.send(line, body)
-        return await self._response
+        return await self._pending_response
 
     def send(self, line: bytes, body: bytes) -> None:
         """Send a request without waiting for the response."""
@@ -93,10 +93,10 @@ class ConnectionPool:
     def __init__(self) -> None:
         """Create a pool without connections."""
         self.idle: list[AsyncConnection] = []
-        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self.waiting_slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self.sharing = 0  # running calls that can share a request
-        self.shared: SharedRequest | None = None  # the latest one
+        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)  # for calls that the server answers at once
+        self.waiting_slots = asyncio.Semaphore(CONNECTIONS_MAX)  # for long polls
+        self.shareable_calls = 0  # the number of running calls that can share a request
+        self.latest_shared_request: SharedRequest | None = None
 
 
 async def open_connection(address: ServerAddress) -> AsyncConnection:

@@ -79,10 +79,10 @@ class BaseClient:
         if instance_id:
             self._header_fields["ClaudeBench-Instance"] = instance_id
         self._headers = encode_headers(self._header_fields)
-        self._base = self._address.path.encode("latin-1")
-        self._live_line = b"GET %b/health?live" % self._base
+        self._base_path = self._address.path.encode("latin-1")
+        self._health_request_line = b"GET %b/health?live" % self._base_path
         self._select_workspace(find_default_workspace() if workspace is None else workspace)
-        self._was_reached = False
+        self._was_reached = False  # whether the server has ever replied; until then, retries give up early
 
     @property
     def url(self) -> str:
@@ -95,10 +95,14 @@ class BaseClient:
         return f"{self.url}/w/{self.workspace}" if self.workspace else self.url
 
     def _select_workspace(self, name: str) -> None:
+        """Direct further requests to a workspace, or with '' to the server's default.
+
+        A final `.` in `name` stops the server from expanding it as an abbreviation. URLs keep it; `workspace` does not.
+        """
         self.workspace = address.check_workspace(name)
         self._name_in_url = name
-        self._root = self._base + (f"/w/{name}".encode() if name else b"")
-        self._rpc_line = b"POST %b/rpc" % self._root
+        self._workspace_path = self._base_path + (f"/w/{name}".encode() if name else b"")
+        self._rpc_request_line = b"POST %b/rpc" % self._workspace_path
 
     def _prepare(
         self,
@@ -118,7 +122,11 @@ class BaseClient:
         return calls.encode_call(method, params, metadata), attempts
 
     def _authorize(self, connection: ConnectedSocket, response: Response) -> bytes:
-        """Return the headers with the token, after checking the probe's `response` and the user who runs the server."""
+        """Return the headers with the token, after checking that the server may receive it.
+
+        `response` answers a health request that was sent on `connection` without the token. Only after a response can
+        the system report which user runs the server.
+        """
         if response.status != OK:
             raise self._refusal(response)
         address.check_server_user(self.url, connection)
@@ -137,7 +145,11 @@ class BaseClient:
         }
 
     def _read(self, response: Response, read: Callable[[bytes], T]) -> T:
-        """Decode a response's body with `read`, and apply its workspace and degraded headers."""
+        """Decode a response's body with `read`. Raise Unavailable if it does not come from a ClaudeBench server.
+
+        This also records that the server was reached, adopts the workspace's full name if the server sent it, and calls
+        `on_degraded` if the result is an outdated one from a cache.
+        """
         try:
             result = read(response.body)
         except (msgspec.DecodeError, ValueError, TypeError, AttributeError, KeyError):
@@ -149,7 +161,7 @@ class BaseClient:
             error.trace_id = response.headers.get(TRACE_HEADER, b"").decode()
             raise
         self._was_reached = True
-        if WORKSPACE_HEADER in response.headers:  # the short name may become ambiguous
+        if WORKSPACE_HEADER in response.headers:  # switch to the full name, since an abbreviation may become ambiguous
             self._select_workspace(response.headers[WORKSPACE_HEADER].decode("latin-1"))
         if DEGRADED_HEADER in response.headers:
             self._on_degraded(int(response.headers.get(b"age", b"0")))

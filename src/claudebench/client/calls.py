@@ -38,28 +38,31 @@ logger = logging.getLogger("claudebench.client")
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
-_numbers = count()
-_prefix = ""
+_key_counter = count()
+_key_prefix = ""
 _next_log_s = 0.0
 
 
-def _renew_prefix() -> None:
+def _renew_key_prefix() -> None:
     """Give this process its own idempotency keys. A forked process would otherwise repeat its parent's keys."""
-    global _prefix  # noqa: PLW0603 - one value per process
-    _prefix = os.urandom(12).hex()
+    global _key_prefix  # noqa: PLW0603 - one value per process
+    _key_prefix = os.urandom(12).hex()
 
 
-_renew_prefix()
-os.register_at_fork(after_in_child=_renew_prefix)
+_renew_key_prefix()
+os.register_at_fork(after_in_child=_renew_key_prefix)
 
 
 def add_key(
     method: str, params: Mapping[str, Any], metadata: Mapping[str, Any] | None = None
 ) -> Mapping[str, Any] | None:
-    """Return the metadata of a call, with a new idempotency key if it cannot be repeated without one."""
+    """Return the metadata of a call, with a new idempotency key if it cannot be repeated without one.
+
+    Commands in `REPEATABLE`, and `task.complete` with an epoch, are safe to apply twice. A key in `metadata` is kept.
+    """
     if method in REPEATABLE or (method == "task.complete" and params.get("epoch") is not None):
         return metadata
-    key = {"idempotencyKey": f"{_prefix}{next(_numbers):x}"}
+    key = {"idempotencyKey": f"{_key_prefix}{next(_key_counter):x}"}
     return {**key, **metadata} if metadata else key
 
 
@@ -124,8 +127,8 @@ class CallBatch:
         self._attempts = attempts
         self._has_keys = has_keys
         self.results: list[Any | ClaudeBenchError] = [None] * len(calls)
-        self.unsent = list(range(len(calls)))
-        self.delay_s = 0.0
+        self.unsent = list(range(len(calls)))  # the positions of the calls that the next request sends
+        self.delay_s = 0.0  # how long to wait before that request
 
     def encode(self) -> bytes:
         """Return the calls without a result as a JSON-RPC batch."""
@@ -158,6 +161,7 @@ class CallBatch:
         self.unsent = []
 
     def _store(self, results: Iterable[Any | ClaudeBenchError]) -> None:
+        """Save `results`, which are in the order of `unsent`, at the original positions of their calls."""
         for position, result in zip(self.unsent, results, strict=True):
             self.results[position] = result
 
@@ -177,7 +181,7 @@ class Attempts:
         self._begin_s = monotonic()
         self.until_s = self._begin_s + timeout_s
         self._is_repeatable = is_repeatable
-        self._may_be_applied = False
+        self._may_be_applied = False  # whether the server may have applied an earlier attempt
         self._backoff: ExponentialBackoff | None = None
 
     def next_delay_s(self, error: ClaudeBenchError, *, was_reached: bool, calls: int = 1) -> float:

@@ -34,7 +34,7 @@ class Client(ClientCommands, BaseClient):
 
     def __init__(self, url: str = "", **options: Any) -> None:
         super().__init__(url, **options)
-        self._begin_process()
+        self._reset_pool()
 
     def __enter__(self) -> Self:
         return self
@@ -120,7 +120,7 @@ class Client(ClientCommands, BaseClient):
         attempts = calls.Attempts(self.timeout_s, retries=self._retries)
         while True:
             try:
-                for data in self._read_stream(stream.begin(self._root)):
+                for data in self._read_stream(stream.begin(self._workspace_path)):
                     # Once data has arrived, reconnect without a time limit.
                     attempts = calls.Attempts(inf, retries=self._retries)
                     yield from stream.read(data)
@@ -148,11 +148,15 @@ class Client(ClientCommands, BaseClient):
         """Send a request and decode the reply with `read`. Retry until `attempts` gives up and raises the error."""
         while True:
             try:
-                return self._read(self._exchange(self._rpc_line, body, attempts.until_s), read)
+                return self._read(self._exchange(self._rpc_request_line, body, attempts.until_s), read)
             except ClaudeBenchError as error:
                 time.sleep(attempts.next_delay_s(error, was_reached=self._was_reached))
 
     def _exchange(self, line: bytes, body: bytes, until_s: float) -> Response:
+        """Send one request, such as `POST /rpc`, on a pooled connection. There is no retry.
+
+        After any failure the connection is closed, because a late response would be mistaken for the next request's.
+        """
         connection = self._take_connection(until_s)
         try:
             response = connection.exchange(line, body, until_s)
@@ -171,7 +175,7 @@ class Client(ClientCommands, BaseClient):
     def _take_connection(self, until_s: float) -> BlockingConnection:
         """Return an idle connection that is still open, or a new one."""
         if self._pid != os.getpid():  # the process has forked
-            self._begin_process()
+            self._reset_pool()
         while self._idle:
             try:
                 connection = self._idle.pop()
@@ -191,7 +195,7 @@ class Client(ClientCommands, BaseClient):
         connection.headers = self._headers
         try:
             if self._token:
-                response = connection.exchange(self._live_line, b"", until_s)
+                response = connection.exchange(self._health_request_line, b"", until_s)
                 connection.headers = self._authorize(connection.socket, response)
         except OSError as error:
             connection.close()
@@ -201,7 +205,7 @@ class Client(ClientCommands, BaseClient):
             raise
         return connection
 
-    def _begin_process(self) -> None:
-        """Start without connections: a forked process must not use its parent's."""
+    def _reset_pool(self) -> None:
+        """Start an empty connection pool for this process. A forked process must not use its parent's connections."""
         self._pid = os.getpid()
         self._idle: list[BlockingConnection] = []

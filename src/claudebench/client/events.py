@@ -31,17 +31,20 @@ class EventStream:
         self.position = after
         self._types = ",".join(types)
         self._on_gap = on_gap
-        self._text = b""
+        self._partial_message = b""
 
-    def begin(self, root: bytes) -> bytes:
+    def begin(self, workspace_path: bytes) -> bytes:
         """Forget a half received event, and return the request line that continues after the last position."""
-        self._text = b""
+        self._partial_message = b""
         query = {name: value for name, value in (("types", self._types), ("after", self.position)) if value}
-        return b"GET %b/events?%b" % (root, urlencode(query).encode())
+        return b"GET %b/events?%b" % (workspace_path, urlencode(query).encode())
 
     def split(self, data: bytes) -> Iterator[dict[str, str]]:
-        """Yield the fields of the messages that are complete. An event has an `id`, an `event` and its `data`."""
-        *blocks, self._text = (self._text + data).split(b"\n\n")
+        """Yield the fields of the messages that are complete. An event has an `id`, an `event` and its `data`.
+
+        This advances `position` to each message's id, and keeps an incomplete last message for the next call.
+        """
+        *blocks, self._partial_message = (self._partial_message + data).split(b"\n\n")
         for block in blocks:
             fields = {}
             for line in block.decode(errors="replace").split("\n"):
@@ -66,6 +69,10 @@ class EventStream:
                 yield _decode_event(fields["data"])
 
     def _report_gap(self, gap: dict[str, str]) -> None:
+        """Pass an `EventsLost` to `on_gap`, or raise it if there is no such callback.
+
+        The requested position was either `trimmed` from the log, or lies beyond its end (`logEnd`).
+        """
         after = gap.get("trimmed") or gap.get("logEnd", "")
         error = EventsLost(f"events between {gap['after']} and {after} are no longer in the log", after=after)
         if not self._on_gap:

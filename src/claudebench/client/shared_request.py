@@ -1,7 +1,7 @@
 """Sends calls that an event loop makes together as one JSON-RPC batch.
 
-Only the way to the server is shared. Each call receives a response of its own, as if it had been sent alone, so it
-keeps its errors, its idempotency key and its further attempts.
+Only the HTTP request is shared. Each call receives a response of its own, as if it had been sent alone, so it keeps its
+errors, its idempotency key and its retries.
 """
 
 from __future__ import annotations
@@ -37,24 +37,27 @@ class SharedRequest:
 
     def __init__(self, exchange: Exchange, timeout_s: float | None, until_s: float) -> None:
         self.timeout_s = timeout_s
-        self.is_open = True
+        self.is_open = True  # whether calls can still join, which ends when the batch is sent
         self._bodies: list[bytes] = []
-        self._waiting = 0
-        self._responses = asyncio.Task(self._send(exchange, until_s))  # an eager task factory would send it empty
+        self._waiting_calls = 0
+        self._send_task = asyncio.Task(self._send(exchange, until_s))  # an eager task factory would send it empty
 
     async def join(self, body: bytes) -> Response | None:
-        """Add a call to the batch and return its response, or None if it was not run and must be sent alone."""
+        """Add a call to the batch and return its response, or None if it was not run and must be sent alone.
+
+        Cancelling one call does not affect the others. The request is cancelled when no call waits for it any more.
+        """
         position = len(self._bodies)
         self._bodies.append(body)
-        self._waiting += 1
+        self._waiting_calls += 1
         try:
-            responses = await asyncio.shield(self._responses)
+            responses = await asyncio.shield(self._send_task)
         except ClaudeBenchError as error:
             raise copy(error) from None  # each call needs its own copy, because its retry logic modifies the error
         finally:
-            self._waiting -= 1
-            if not self._waiting:
-                self._responses.cancel()
+            self._waiting_calls -= 1
+            if not self._waiting_calls:
+                self._send_task.cancel()
         return responses[position] if responses else None
 
     async def _send(self, exchange: Exchange, until_s: float) -> list[Response] | None:

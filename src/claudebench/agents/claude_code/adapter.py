@@ -46,6 +46,7 @@ WATCHED_SETTINGS = ("user_settings", "project_settings", "local_settings")
 
 
 def identify(event: Json) -> SessionClues:
+    """Return the fields of a hook event that identify its session."""
     clues = read_clues(event, AGENT)
     if name_of(event) == "SessionStart":
         # A process has one session at a time, and the previous session's SessionEnd hook may have been lost.
@@ -76,6 +77,7 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
 
 
 def _config_change(event: Json, server: str) -> HookCall | None:
+    """Return the command that checks whether changed settings still have our hooks, or None for unwatched settings."""
     if event.get("source") not in WATCHED_SETTINGS:
         return None
     files = settings_check.files_of(event)
@@ -124,6 +126,7 @@ def is_own_tool(event: Json) -> bool:
 
 
 def _context_of(result: Json) -> Json:
+    """Return the reply field that passes the server's text to the model: a note (`context`) or more work (`offer`)."""
     # After Stop, the agent continues if the reply has context.
     text = result.get("context") or result.get("offer")
     return {"additionalContext": text} if text else {}
@@ -142,5 +145,6 @@ def _output(event: Any, output: Json) -> Json:
 
 
 def awaits_decision(event: Any) -> bool:
+    """Whether the agent proceeds unless the reply denies the event. True for a malformed event, to be safe."""
     name = name_of(event)
     return not isinstance(name, str) or name in (*CALL_EVENTS, "ConfigChange")

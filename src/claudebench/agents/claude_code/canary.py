@@ -14,6 +14,10 @@ SWITCHES = ("disableAllHooks", "allowedHttpHookUrls")
 
 
 def session(home: Path, model_url: str) -> CanarySession:
+    """Return a test session that has our hooks and MCP server from the user's `home`, and the model at `model_url`.
+
+    It also copies the settings that can block hooks, so that the test fails if they would block a real session's.
+    """
     hooks = read_object(decode(user_settings(home).read_bytes()))
     servers = read_object(decode(user_servers(home).read_bytes()))
     files = (Path(".claude/settings.local.json"), Path(".claude/settings.json"), user_settings(home))

@@ -121,7 +121,7 @@ def _hidden_from_copilot(hook: Json) -> Json:
     Copilot also reads a project's `.claude/settings.json`, and rejects the whole file if a hook has an `http://` URL.
     """
     if hook["type"] == "http":
-        # Claude Code sets CLAUDECODE for each command, so it would mean nothing.
+        # Leave out CLAUDECODE: it is always set for a command hook, so it would mark every session as nested.
         headers = " ".join(f'-H "{name}: {value}"' for name, value in hook["headers"].items() if value != "$CLAUDECODE")
         line = f"{CURL} {shlex.quote(hook['url'])} {headers} || true"
         hook = {"type": "command", "command": line, "timeout": hook["timeout"]}
@@ -129,7 +129,11 @@ def _hidden_from_copilot(hook: Json) -> Json:
 
 
 def hooks(link: ServerLink) -> HookGroups:
-    """Return the hooks of all events, in groups."""
+    """Return our entries for the `hooks` section of `settings.json`, by event.
+
+    If the link requires a server, hooks that decide on a change block it when they fail. Read-only tools have a hook
+    that never blocks, so they work during an outage. Managed settings get only the guard's hooks.
+    """
     report = _hook(link)
     blocking = {"onFailure": "block"} if link.is_required else {}
     guard: HookGroups = {
@@ -173,7 +177,11 @@ def _hook(link: ServerLink, wait_s: int = 0) -> Json:
 
 
 def _wake_hook(link: ServerLink) -> Json:
-    """Return the hook that wakes an idle session. It runs only in a terminal, since `claude -p` would wait for it."""
+    """Return the hook that wakes an idle session. It runs only in a terminal, since `claude -p` would wait for it.
+
+    Claude Code runs it in the background, and starts a turn if it exits with 2. The shell line maps only `WAKE` to 2,
+    so that a crash of the program wakes nobody.
+    """
     command = shlex.join(link.wake_command(AGENT))
     return {
         "type": "command",

@@ -237,6 +237,7 @@ def _match_all(matchers: set[str]) -> bool:
 
 
 def _read_all(files: Iterable[str]) -> Iterator[tuple[str, Json]]:
+    """Yield the path and the settings of each file that exists. Raise UnreadableSettings for a broken one."""
     for file in files:
         try:
             yield file, _read(file)

@@ -28,11 +28,13 @@ class ClaudeCodePreset(Preset):
     )
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        """Return how to start a run, with the prompt as a JSON message on standard input."""
         # With `client_composed`, neither @path nor /command is expanded.
         message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
         return super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
 
     def read(self, event: Json, ending: Ending) -> str | None:
+        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
         match event:
             case {"type": "system", "subtype": "init"}:
                 ending.conversation = event["session_id"]

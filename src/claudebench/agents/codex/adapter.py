@@ -32,6 +32,7 @@ def identify(event: Json) -> SessionClues:
 
 
 def read(event: Json, sender: HookSender) -> HookCall:
+    """Return the server command for a hook event. Codex opens its dialog only `after` the hook has replied."""
     if event["hook_event_name"] == "PreToolUse":
         return read_tool_call(event, AGENT, sender, can_ask=False)
     if event["hook_event_name"] == "PermissionRequest":
@@ -53,6 +54,7 @@ def answer(event: Json, result: Json) -> Json:
 
 
 def _decision_of(event: Json, result: Json) -> Json:
+    """Return the reply for the guard's decision on a tool call. Warnings and a rewrite's reason go to the model."""
     if result["decision"] == "deny":
         return refusal(event, result["reason"])
     output = {}
@@ -74,5 +76,6 @@ def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the inte
 
 
 def awaits_decision(event: Any) -> bool:
+    """Whether the agent proceeds unless the reply denies the event. True for a malformed event, to be safe."""
     name = name_of(event)
     return not isinstance(name, str) or name == "PreToolUse"

@@ -19,7 +19,11 @@ SERVER_KEYS = ("command", "args", "enabled")
 
 
 def session(home: Path, model_url: str) -> CanarySession:
-    """Return a session that bypasses hook trust, which is tied to a hook's path. `is_trusted` checks the real hooks."""
+    """Return a test session that has our hooks and MCP server from the user's `home`, and the model at `model_url`.
+
+    Codex ties the user's trust in a hook to its path, so the session bypasses trust for its copies. `is_trusted` checks
+    the real hooks separately.
+    """
     folder = user_folder(AGENT, home)
     config = tomli.loads(decode((folder / CONFIG).read_bytes()))
     entry = config["mcp_servers"][NAME]

@@ -103,6 +103,7 @@ def hooks(link: ServerLink) -> HookGroups:
 
 
 def _hook(event: str, values: dict[str, str], *, blocks: bool) -> Json:
+    """Return a hook that passes `values` to our MCP server's hook tool. With `blocks`, its failure blocks the call."""
     hook = {
         "type": "mcp_tool",
         "server": NAME,

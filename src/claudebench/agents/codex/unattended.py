@@ -1,4 +1,4 @@
-"""Codex 0.177 in a worker. Only its transcript has the cause of an error in a field."""
+"""Runs Codex 0.177 in a worker. Its output has no error codes, so usage limits are detected in its transcript."""
 
 from __future__ import annotations
 
@@ -44,12 +44,16 @@ class CodexPreset(Preset):
         return [*super().options(program), *sandbox]
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        """Return how to start a run. The argument `-` makes Codex read the prompt from standard input.
+
+        Codex resumes with a subcommand, so the conversation is hidden from the base class, which would add an option.
+        """
         resume = ["resume", "--", assignment.conversation] if assignment.conversation else []
         command = [*command, *_overrides(assignment.prompt), *resume, "-"]
         return super().launch(command, assignment._replace(conversation=""))
 
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
-        """Insert our configuration overrides after the `exec` subcommand."""
+        """Insert options after `exec` in the user's command. They pin our MCP server, and disable mentioned skills."""
         words = list(launch.command)
         for index, word in enumerate(command):
             if word in ("exec", "e"):
@@ -58,6 +62,7 @@ class CodexPreset(Preset):
         return launch._replace(command=words)
 
     def read(self, event: Json, ending: Ending) -> str | None:
+        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
         match event["type"], event.get("item", {}):
             case "thread.started", _:
                 ending.conversation = event["thread_id"]
@@ -99,7 +104,7 @@ class CodexPreset(Preset):
 def _read_config() -> Json:
     try:
         return tomli.loads(decode((user_folder(AGENT, Path.home()) / CONFIG).read_bytes()))
-    except (OSError, ValueError):  # the test of the guard reports it
+    except (OSError, ValueError):  # `find_guard_problem` reports an unreadable file before each run
         return {}
 
 

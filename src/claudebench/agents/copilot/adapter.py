@@ -25,7 +25,7 @@ OWN_SERVER = "claudebench"
 SUBAGENT_EVENTS = {"UserPromptSubmit": "SubagentStart", "Stop": "SubagentStop"}
 """What an event means if a subagent sends it."""
 SUBAGENTS_MAX = 1_000
-_sessions: dict[str, str] = {}
+_session_by_subagent: dict[str, str] = {}
 """The session of each subagent. An event names only the parent, which can be another subagent."""
 
 
@@ -34,6 +34,7 @@ def identify(event: Json) -> SessionClues:
 
 
 def read(event: Json, sender: HookSender) -> HookCall | None:
+    """Return the server command for a hook event, or None for PreMcpToolCall of another MCP server."""
     event = _translate(event)
     name = event["hook_event_name"]
     if name == "PreToolUse":
@@ -46,7 +47,11 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
 
 
 def _translate(event: Json) -> Json:
-    """Return an event with the fields and the names of tools that other agents use."""
+    """Return an event with the fields and the names of tools that other agents use.
+
+    A subagent's event gets the id of its top-level session. That id is also remembered, because events of nested
+    subagents name only their direct parent.
+    """
     name = name_of(event) or "PreMcpToolCall"
     tool = event.get("tool_name")
     params = event.get("tool_input")
@@ -55,11 +60,11 @@ def _translate(event: Json) -> Json:
     parent = event.get("parent_agent_id")
     if isinstance(subagent, str) and isinstance(parent, str):
         name = SUBAGENT_EVENTS.get(name, name)
-        session = _sessions.get(parent, parent)
-        _sessions[subagent] = session
-        if len(_sessions) > SUBAGENTS_MAX:
-            oldest = next(iter(_sessions))
-            del _sessions[oldest]
+        session = _session_by_subagent.get(parent, parent)
+        _session_by_subagent[subagent] = session
+        if len(_session_by_subagent) > SUBAGENTS_MAX:
+            oldest = next(iter(_session_by_subagent))
+            del _session_by_subagent[oldest]
     if tool == "Edit" and isinstance(params, str):
         tool = "apply_patch"
         params = {"command": params}
@@ -86,6 +91,7 @@ def answer(event: Json, result: Json) -> Json:
 
 
 def _decision_of(event: Json, result: Json) -> Json:
+    """Return the reply for the guard's decision on a tool call. Warnings and a rewrite's reason go to the model."""
     decision = result["decision"]
     notes = result["warnings"]
     output: Json = {}
@@ -111,6 +117,7 @@ def _output(output: Json) -> Json:
 
 
 def awaits_decision(event: Any) -> bool:
+    """Whether the agent proceeds unless the reply denies the event. True for a malformed event, to be safe."""
     name = name_of(event)
     if name is None and isinstance(event, dict) and "serverName" in event:  # PreMcpToolCall has no name
         return False

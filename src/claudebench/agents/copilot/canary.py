@@ -18,6 +18,7 @@ SERVERS = "mcp-config.json"
 
 
 def session(home: Path, model_url: str) -> CanarySession:
+    """Return a test session that has our entries from the settings in `home`, and uses the model at `model_url`."""
     folder = user_folder(AGENT, home)
     hooks = decode((folder / HOOKS).read_bytes())
     servers = decode((folder / SERVERS).read_bytes())

@@ -43,15 +43,18 @@ def _files(folder: Path, servers: str, link: ServerLink) -> list[SettingsFile]:
 
 
 def _add_hooks(_text: str, link: ServerLink) -> str:
+    """Return the whole text of our hooks file. The old text is ignored, because nobody else writes this file."""
     hooks = {event: [_hook(event, link)] for event in EVENTS}
     return json.dumps({"version": 1, "description": _describe(link), "hooks": hooks}, indent=2) + "\n"
 
 
 def _describe(link: ServerLink) -> str:
+    """Return the hooks file's description. A project's hooks search the user's file for it, and then do not run."""
     return f"Written by claudebench init for {link.url} and replaced by it"
 
 
 def _hook(event: str, link: ServerLink) -> Json:
+    """Return the command hook that sends one kind of event to the server."""
     wait_s = APPROVAL_WAIT_S if event == "PreToolUse" else 0
     line = link.hook_line(AGENT, wait_s)
     if link.scope == "project":  # Copilot also runs the hooks of the user, and one server must get each event once
@@ -67,6 +70,7 @@ def _remove_hooks(text: str) -> str:
 
 
 def _add_server(text: str, link: ServerLink) -> str:
+    """Return the text of an MCP configuration with our server added. Only the user's file may have comments."""
     command, *args = link.mcp_command(AGENT)
     server = {"type": "stdio", "command": command, "args": args, "tools": ["*"]}
     is_user = link.scope == "user"

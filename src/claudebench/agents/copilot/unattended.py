@@ -19,6 +19,7 @@ class CopilotPreset(Preset):
     switches = r"--config-dir\b"
 
     def read(self, event: Json, ending: Ending) -> str | None:
+        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
         match event["type"], event.get("data", {}):
             case "assistant.message", {"content": str(text)} if text:
                 ending.answer = text

@@ -27,6 +27,7 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
 
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:
+    """Yield the model request in one transcript line. Copilot's input count includes cached tokens; ours does not."""
     usage = record["data"]["usage"]
     read = usage.get("cacheReadTokens", 0)
     written = usage.get("cacheWriteTokens", 0)

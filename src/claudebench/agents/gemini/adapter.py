@@ -22,7 +22,7 @@ TERMINAL = "?can-ask=yes"
 EVENTS = {"AfterTool": "PostToolUse", "BeforeAgent": "UserPromptSubmit", "AfterAgent": "Stop"}
 """The names that Claude Code gives these events. SessionStart and SessionEnd have the same name."""
 SESSIONS_MAX = 1_000
-_warnings: dict[str, list[str]] = {}
+_pending_warnings: dict[str, list[str]] = {}
 """What the model of each session reads after its call, because Gemini accepts no context before a call."""
 
 
@@ -31,6 +31,7 @@ def identify(event: Json) -> SessionClues:
 
 
 def read(event: Json, sender: HookSender) -> HookCall:
+    """Return the server command for a hook event. The guard may ask the user only if Gemini has a terminal."""
     name: str = event["hook_event_name"]
     origin = event.get("mcp_context")
     if isinstance(origin, dict):  # the rules of the guard use these names for the tools of MCP servers
@@ -41,7 +42,11 @@ def read(event: Json, sender: HookSender) -> HookCall:
 
 
 def answer(event: Json, result: Json) -> Json:
-    """Translate the result of a server command into the hook reply that Gemini expects."""
+    """Translate the result of a server command into the hook reply that Gemini expects.
+
+    Gemini accepts no text for the model before a call. Warnings are therefore stored at BeforeTool, and delivered with
+    the session's next AfterTool.
+    """
     if event["hook_event_name"] == "BeforeTool":
         if result["decision"] == "deny":
             stop = {"continue": False} if "stop" in result else {}  # with a `stopReason`, the model reads only that
@@ -52,7 +57,9 @@ def answer(event: Json, result: Json) -> Json:
         return {"hookSpecificOutput": {"tool_input": result["modified"]}} if result["decision"] == "rewrite" else {}
     if result.get("offer"):
         return {"decision": "deny", "reason": result["offer"]}  # denies the end of the turn, so the agent continues
-    warnings = _warnings.pop(str(event.get("session_id")), []) if event["hook_event_name"] == "AfterTool" else []
+    warnings = (
+        _pending_warnings.pop(str(event.get("session_id")), []) if event["hook_event_name"] == "AfterTool" else []
+    )
     lines = [*warnings, result["context"]] if result.get("context") else warnings
     context = "\n".join(lines)
     return {"hookSpecificOutput": {"additionalContext": context}} if context else {}
@@ -61,10 +68,10 @@ def answer(event: Json, result: Json) -> Json:
 def _keep_warnings(event: Json, warnings: list[str]) -> None:
     """Store warnings until the session's next AfterTool event, whose reply passes them to the model."""
     if warnings:
-        _warnings.setdefault(str(event.get("session_id")), []).extend(warnings)
-        if len(_warnings) > SESSIONS_MAX:
-            oldest = next(iter(_warnings))
-            del _warnings[oldest]
+        _pending_warnings.setdefault(str(event.get("session_id")), []).extend(warnings)
+        if len(_pending_warnings) > SESSIONS_MAX:
+            oldest = next(iter(_pending_warnings))
+            del _pending_warnings[oldest]
 
 
 def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the interface
@@ -72,5 +79,6 @@ def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the inte
 
 
 def awaits_decision(event: Any) -> bool:
+    """Whether the agent proceeds unless the reply denies the event. True for a malformed event, to be safe."""
     name = name_of(event)
     return not isinstance(name, str) or name == "BeforeTool"

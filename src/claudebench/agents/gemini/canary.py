@@ -17,6 +17,7 @@ OFFLINE = {"security": {"auth": {"selectedType": "gemini-api-key"}}, "privacy": 
 
 
 def session(home: Path, model_url: str) -> CanarySession:
+    """Return a test session that has our entries from the settings in `home`, and uses the model at `model_url`."""
     (settings_file,) = user_files(home, ServerLink())
     our_settings = our_entries(read_object(settings_file.read(), comments=True), "hooksConfig", "mcp")
     return CanarySession(

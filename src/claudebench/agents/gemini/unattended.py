@@ -32,6 +32,11 @@ class GeminiPreset(Preset):
         return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 
     def read(self, event: Json, ending: Ending) -> str | None:
+        """Record one output event in `ending`, the run's result. Return the text to show for it, if any.
+
+        The model's text arrives in pieces, which collect in `ending.answer`. A tool call shows and clears them, so only
+        the text after the last call remains as the answer.
+        """
         match event:
             case {"type": "init"}:
                 ending.conversation = event["session_id"]

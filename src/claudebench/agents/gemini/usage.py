@@ -31,6 +31,7 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
 
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:
+    """Yield the model request in one transcript line. Gemini's input count includes cached tokens; ours does not."""
     tokens = record["tokens"]
     yield ModelRequest(
         id=record["id"],

@@ -26,6 +26,7 @@ def identify(event: Json) -> SessionClues:
 
 
 def read(event: Json, sender: HookSender) -> HookCall:
+    """Return the server command for a plugin event. OpenCode's dialog is already `open` during a permission request."""
     if event["hook_event_name"] == "PreToolUse":
         return read_tool_call({**event, "tool_name": _tool_name(event)}, AGENT, sender, can_ask=False)
     if event["hook_event_name"] == "PermissionRequest":
@@ -70,5 +71,6 @@ def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the inte
 
 
 def awaits_decision(event: Any) -> bool:
+    """Whether the agent proceeds unless the reply denies the event. True for a malformed event, to be safe."""
     name = name_of(event)
     return not isinstance(name, str) or name == "PreToolUse"

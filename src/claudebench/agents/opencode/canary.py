@@ -22,6 +22,7 @@ _SWITCH = re.compile(r'"(-(?:claudebench|\*))"')  # in the list `plugins` of ver
 
 
 def session(home: Path, model_url: str) -> CanarySession:
+    """Return a test session that has our entries from the settings in `home`, and uses the model at `model_url`."""
     provider = {
         "npm": "@ai-sdk/openai-compatible",
         "options": {"baseURL": f"{model_url}/v1", "apiKey": "none"},

@@ -21,6 +21,7 @@ class OpenCodePreset(Preset):
     switches = r"--(pure|attach|server)\b|OPENCODE_PURE=(?!0|false)\S+"  # another server has other plugins
 
     def options(self, program: str) -> list[str]:
+        """Return the usual options, and for version 2 the one that runs the session outside its background service."""
         return [*super().options(program), *standalone_option(program)]
 
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
@@ -30,6 +31,7 @@ class OpenCodePreset(Preset):
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
     def read(self, event: Json, ending: Ending) -> str | None:
+        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
         ending.conversation = ending.conversation or event.get("sessionID", "")
         match event:
             case {"type": "text"}:

@@ -41,7 +41,7 @@ REPLY_FIELDS = frozenset({
     "stopReason", "deny", "args", "context", "answer", "message",
 })  # fmt: skip
 OWN_FIELDS = frozenset({"continue", "hookSpecificOutput", "systemMessage", "deny"})
-"""Other programs do not send these. A newer server must send one of them with any field that is not listed above."""
+"""Fields that mark a reply as ours. A reply with a field outside `REPLY_FIELDS` is accepted only with one of these."""
 FIRST_EVENTS = (b'"SessionStart"', b'"UserPromptSubmit"', b'"BeforeAgent"')  # the server can have missed the start
 BLOCKED = 2  # the exit code that denies a call in every agent
 
@@ -151,6 +151,7 @@ def _decode_or_empty(event: bytes) -> dict[str, object]:
 
 
 def _deny(agent: str, reason: str) -> int:
+    """Print the reason for a denial where the agent reads it, and return the exit code that blocks the call."""
     if agent == "copilot":  # it shows no stderr
         sys.stdout.buffer.write(encode({"permissionDecision": "deny", "permissionDecisionReason": reason}))
     sys.stderr.write(f"{reason}\n")

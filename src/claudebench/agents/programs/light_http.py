@@ -57,7 +57,7 @@ def post(
     """Send a POST request, and return the status and body of the response, which must arrive within `timeout_s`.
 
     The server can take minutes, for example until a user has answered. Meanwhile, it must answer `/ping`.
-    `begin_wait` receives a function that ends the wait.
+    `begin_wait` is called once the request is sent. It receives a function with which another thread can abort it.
 
     On this machine, any user can listen on the port of a stopped server. Only a server of the same user or of root
     receives requests.
@@ -97,20 +97,20 @@ class _PingWatchdog:
     def __init__(self, connection: socket, ping: Callable[[], object]) -> None:
         self._connection = connection
         self._ping = ping
-        self._is_awaited = allocate_lock()
+        self._held_while_waiting = allocate_lock()
 
     def __enter__(self) -> Self:
-        self._is_awaited.acquire()
+        self._held_while_waiting.acquire()
         start_new_thread(self._run, ())
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._is_awaited.release()
+        self._held_while_waiting.release()
 
     def _run(self) -> None:
         # The lock serves as an event: `__exit__` releases it, which ends this loop.
         try:
-            while not self._is_awaited.acquire(timeout=PING_EVERY_S):
+            while not self._held_while_waiting.acquire(timeout=PING_EVERY_S):
                 self._ping()
         except Exception:  # noqa: BLE001 - every failure means that the server does not work
             self.end()
@@ -124,6 +124,7 @@ class _PingWatchdog:
 
 
 def _ping(host: str) -> None:
+    """Raise OSError unless the server begins to answer `/ping` on a new connection in time."""
     connection = _connect(host)
     try:
         connection.settimeout(PING_WITHIN_S)
@@ -309,7 +310,7 @@ def workspace_header(url: str, token_file: str) -> dict[str, str]:
 def post_event(
     agent: str, url: str, token_file: str, event: bytes, send: Callable[[bytes], tuple[int, bytes]]
 ) -> tuple[int, bytes]:
-    """Pass a hook event to `send`, with the counts of usage if the server cannot read them itself."""
+    """Pass a hook event to `send`. For a remote server, which cannot read the transcripts, add their token counts."""
     if is_local(url) and not token_file:
         return send(event)
     from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms

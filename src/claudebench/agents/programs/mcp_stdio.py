@@ -80,11 +80,12 @@ class StdioServer:
         self._url = url.rstrip("/")
         self._token_file = token_file
         # By request id, the function that aborts the request, or None once it has been cancelled.
-        self._waits: dict[str, Callable[[], None] | None] = {}
+        self._abort_by_request: dict[str, Callable[[], None] | None] = {}
         self._headers = {**session_headers(agent), **workspace_header(url, token_file)}
         self._starter = ServerStarter(data_dir)
 
     def keep_server_running(self) -> None:
+        """Start a thread that restarts the user's ClaudeBench server whenever it exits."""
         start_new_thread(self._starter.keep_running, (self._url,))
 
     def answer(self, line: bytes) -> bytes:
@@ -114,7 +115,10 @@ class StdioServer:
             return _error(message["id"], INTERNAL_ERROR, f"{type(error).__name__}: {error}")
 
     def _forward(self, message: Json, params: Json, line: bytes) -> bytes:
-        """Send a request to the server's `/mcp` and return the reply. If that fails, answer the request locally."""
+        """Send a request to the server's `/mcp` and return the reply. If that fails, answer the request locally.
+
+        The tool list and the handshake are also cached on disk, so that they can be answered during an outage.
+        """
         method = message["method"]
         within_s = CALL_WITHIN_S if method == "tools/call" else LIST_WITHIN_S
         try:
@@ -144,8 +148,8 @@ class StdioServer:
             OSError: there is no complete response.
         """
 
-        def begin_wait(end: Callable[[], None]) -> None:
-            self._waits[request_id] = end
+        def begin_wait(abort: Callable[[], None]) -> None:
+            self._abort_by_request[request_id] = abort
 
         request = (f"{self._url}{path}", body, {**self._headers, **headers}, within_s, self._token_file)
         try:
@@ -165,16 +169,17 @@ class StdioServer:
                 raise _RequestCancelled from None
             raise
         finally:
-            self._waits.pop(request_id, None)
+            self._abort_by_request.pop(request_id, None)
 
     def _is_cancelled(self, request_id: str) -> bool:
-        return self._waits.get(request_id, "not sent") is None
+        """Whether the client has cancelled a request. `_cancel` marks it by replacing its abort function with None."""
+        return self._abort_by_request.get(request_id, "not sent") is None
 
     def _cancel(self, request_id: str) -> None:
         """Close a request's connection, so that the server ends the request, such as a question to the user."""
-        if end := self._waits.get(request_id):
-            self._waits[request_id] = None
-            end()
+        if abort := self._abort_by_request.get(request_id):
+            self._abort_by_request[request_id] = None
+            abort()
 
     def _answer_without_server(self, message: Json, params: Json, reason: str) -> bytes:
         """Answer a request from the cache if possible, and otherwise with `reason` as the error."""
@@ -195,7 +200,10 @@ class StdioServer:
         return f"{folder}/claudebench/mcp_{safe[:150]}.json"
 
     def _decide(self, event: Json, trace: dict[str, str], request_id: str) -> str:
-        """Return the native reply to a hook event. `wait_s` in the event is how long the agent waits for it."""
+        """Send a hook event to the server, and return the reply in the agent's format. `Outage` decides if that fails.
+
+        `wait_s` is removed from the event. It is how long the server may hold the reply for a user's approval.
+        """
         wait_s = event.pop("wait_s", "0")
         body = encode(event)
         if len(body) > EVENT_BYTES_MAX:  # such as a long result, which the server would refuse
@@ -248,6 +256,7 @@ def _client_name(params: Json) -> str:
 
 
 def _revision(params: Json) -> str:
+    """Return the MCP protocol version that a request names, or ''."""
     revision = params.get("protocolVersion") or _object(params.get("_meta")).get(VERSION_KEY)
     return revision if isinstance(revision, str) else ""
 
@@ -308,6 +317,7 @@ def _object(value: object) -> Json:
 
 
 def _result(message: Json, result: Json) -> bytes:
+    """Encode the JSON-RPC reply to `message`. Newer clients, which name their version in `_meta`, get `resultType`."""
     if VERSION_KEY in _object(_object(message.get("params")).get("_meta")):
         result = {"resultType": "complete", **result}
     return encode({"jsonrpc": "2.0", "id": message["id"], "result": result})

@@ -65,7 +65,7 @@ class Outage:
         return f"Tell the user, and do not run this command yourself: {self.describe()}"
 
     def reply(self, agent: str, event: dict[str, Any]) -> dict[str, Any]:
-        """Return the reply to an event that is not denied."""
+        """Return the reply to an event that is not denied: a notice of the outage for a prompt, and {} for others."""
         name = event.get("hook_event_name")
         text = self.describe()
         if name not in PROMPT_EVENTS:
@@ -94,7 +94,7 @@ class Outage:
             return str(min(halts.values()))
 
     def _command(self, words: str) -> str:
-        """Return a command line that works in any terminal of the user."""
+        """Return `claudebench WORDS`, with the program's path and the data directory if a new terminal needs them."""
         from shlex import quote
 
         program = f"{os.path.dirname(sys.executable)}/claudebench"

@@ -7,6 +7,7 @@ Files in the data directory:
 - `start.json`: the options, variables and URL of the last manual start. Without it, nothing starts automatically.
 - `start.state`: a `stop`, or the automatic attempts so far. It is valid until the machine restarts.
 - `start.lock`: locked during a start, and by commands that no start may interrupt.
+- `lock`: locked by the server while it runs. It contains the server's `pid`, and its `url` once it is ready.
 
 An automatic start runs this file as a program. The server is thus no descendant of an agent, and its start continues if
 the agent ends a hook. The module imports little, because the MCP program keeps it loaded.
@@ -52,7 +53,7 @@ class ServerStarter:
 
     def __init__(self, data_dir: os.PathLike[str] | str = "") -> None:
         self.path = os.fspath(data_dir) or default_data_dir()
-        self._boot = ""
+        self._cached_boot_id = ""
 
     def read(self, name: str) -> dict[str, Any]:
         """Return the object in a file of the directory; an empty one if the file is missing or damaged."""
@@ -76,7 +77,10 @@ class ServerStarter:
         return file
 
     def set_state(self, **fields: Any) -> None:
-        """Replace the state; without fields, automatic starts are permitted again."""
+        """Replace `start.state`. `stopped=True` blocks automatic starts, and a call without fields allows them again.
+
+        Nothing is written if no start is remembered, because nothing starts automatically then.
+        """
         if self.read(REMEMBERED):
             self.write(STATE, {"boot": self._boot_id(), **fields})
 
@@ -188,7 +192,11 @@ class ServerStarter:
             return failure
 
     def _launch_remembered(self) -> str:
-        """Launch the server as the user last did. Return '' on success, or a reason with the log's last line."""
+        """Launch the server as the user last did. Return '' on success, or a reason with the log's last line.
+
+        If the new server has not locked the data directory, automatic starts are disabled: they rely on that lock to
+        notice that it has ended.
+        """
         remembered = self.read(REMEMBERED)
         options = {**remembered["options"], "port": _port(remembered["url"])}  # the settings of the agents name it
         with os.fdopen(os.open(f"{self.path}/{LOG_FILE}", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "rb") as log:
@@ -218,6 +226,7 @@ class ServerStarter:
         return str(state["failure"]) if state.get("attempts", 0) >= ATTEMPTS_MAX else ""
 
     def last_failure(self) -> str:
+        """Return why the last automatic start failed, or ''."""
         return str(self._state().get("failure", ""))
 
     def may_help(self, error: Exception) -> bool:
@@ -246,14 +255,15 @@ class ServerStarter:
         return False
 
     def _boot_id(self) -> str:
-        if not self._boot:
+        """Return an id that changes whenever the machine restarts, which makes `start.state` expire."""
+        if not self._cached_boot_id:
             try:
                 with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
-                    self._boot = file.read().strip()
+                    self._cached_boot_id = file.read().strip()
             except OSError:
                 with os.popen("/usr/sbin/sysctl -n kern.bootsessionuuid 2>/dev/null") as output:  # noqa: S605 - macOS
-                    self._boot = output.read().strip() or "unknown"
-        return self._boot
+                    self._cached_boot_id = output.read().strip() or "unknown"
+        return self._cached_boot_id
 
 
 def _listen(url: str) -> int:

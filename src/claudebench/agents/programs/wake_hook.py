@@ -32,7 +32,7 @@ def main(arguments: list[str]) -> int:
     stop = decode(sys.stdin.buffer.read())
     parent = os.getppid()
     event = {name: stop.get(name) for name in ("session_id", "prompt_id", "cwd")} | {"hook_event_name": EVENT}
-    is_waiting = False
+    is_waiting = False  # whether the server has confirmed that the session waits for something
     while os.getppid() == parent and _is_running(int(os.environ.get("CLAUDE_PID", parent))):
         wait_s = WAIT_S if is_waiting else FIRST_WAIT_S
         headers = session_headers(options["--agent"]) | {"claudebench-wait": str(wait_s)}

@@ -204,7 +204,7 @@ def _our_groups(settings: Json) -> HookGroups:
 
 
 def is_ours(hook: Json) -> bool:
-    """Whether `claudebench init` has written a hook. Hooks that a user has written by hand have no `by`."""
+    """Whether `claudebench init` wrote a hook: it runs our program, calls our MCP server, or has `?by=` in its URL."""
     command = str(hook.get("command", ""))
     url = str(hook.get("url", ""))
     return bool(_OUR_URL.search(url + command)) or bool(_OUR_COMMAND.search(command)) or hook.get("server") == NAME

@@ -65,6 +65,11 @@ class ServerLink(NamedTuple):
         return line if self.is_required else f"! command -v claudebench >/dev/null || {line}"
 
     def _command(self, subcommand: str, program: str, agent: str) -> list[str]:
+        """Return the command line of an agent program, with the options that make it reach this server.
+
+        A project's settings must work on every machine, so they run `claudebench SUBCOMMAND` from PATH. Other settings
+        run the file `program` directly with this Python.
+        """
         start = ["claudebench", subcommand] if self.scope == "project" else launcher(program)
         options = ["--agent", agent]
         if self.url != DEFAULT_URL:

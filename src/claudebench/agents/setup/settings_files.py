@@ -156,6 +156,7 @@ class SettingsChange(NamedTuple):
     folders: list[str]
 
     def reversed(self) -> SettingsChange:
+        """Return the change that undoes this one."""
         return self._replace(before=self.after, after=self.before, mode=self.mode_before)
 
 
@@ -170,17 +171,17 @@ class SettingsFiles:
     """The settings files of agents, with backups in `folder`. Hold `locked` while you change them."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._backup_folder = folder
 
     def has_backups(self) -> bool:
         """Return whether `claudebench uninstall` has something to restore."""
-        return any(self._folder.glob("*.json"))
+        return any(self._backup_folder.glob("*.json"))
 
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Wait until no other process changes settings."""
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        fd = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT, OWNER_ONLY)
+        self._backup_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        fd = os.open(self._backup_folder / "lock", os.O_RDWR | os.O_CREAT, OWNER_ONLY)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX)
             yield
@@ -193,15 +194,15 @@ class SettingsFiles:
 
     def remove(self, files: Iterable[SettingsFile], *, dry_run: bool = False) -> SettingsOutcome:
         """Restore the files or remove the entries of claudebench, also at the places of earlier runs."""
-        return self._apply(self._with_remembered(files)[::-1], self._plan_removal, dry_run=dry_run)
+        return self._apply(self._with_earlier_locations(files)[::-1], self._plan_removal, dry_run=dry_run)
 
     def find_installed(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
         """Return the files that have entries of claudebench, also at the places of earlier runs."""
-        return [file for file in self._with_remembered(files) if _has_entries(file)]
+        return [file for file in self._with_earlier_locations(files) if _has_entries(file)]
 
-    def _with_remembered(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
+    def _with_earlier_locations(self, files: Iterable[SettingsFile]) -> list[SettingsFile]:
         """Return the files, and the other locations at which earlier runs wrote them, without duplicates."""
-        backups = list(filter(None, map(_load_backup, sorted(self._folder.glob("*.json")))))
+        backups = list(filter(None, map(_load_backup, sorted(self._backup_folder.glob("*.json")))))
         files_by_real_path: dict[str, SettingsFile] = {}
         for file in files:
             earlier_paths = [Path(backup.path) for backup in backups if file.name and backup.name == file.name]
@@ -307,7 +308,7 @@ class SettingsFiles:
         return SettingsChange(path, before, after, mode, old_mode, None, folders)
 
     def _backup_path(self, path: Path) -> Path:
-        return self._folder / f"{_digest(os.fsencode(path))[:16]}.json"
+        return self._backup_folder / f"{_digest(os.fsencode(path))[:16]}.json"
 
 
 def _load_backup(path: Path) -> Backup | None:
@@ -353,6 +354,7 @@ def _inspect(file: SettingsFile) -> tuple[Path, bytes | None, int]:
 
 
 def _check_writable(file: SettingsFile, change: SettingsChange) -> None:
+    """Raise SettingsError if the content must change, but the file or its nearest existing folder is read-only."""
     nearest_existing = next(path for path in (change.path, *change.path.parents) if path.exists())
     is_writable = change.mode_before & stat.S_IWUSR and os.access(nearest_existing, os.W_OK)
     if change.after != change.before and not is_writable:
@@ -448,6 +450,7 @@ def _temporary_path(path: Path) -> Path:
 
 
 def _replace_with(temporary: Path, path: Path, text: bytes, mode: int) -> None:
+    """Write `text` to `temporary`, sync it to disk, and rename it to `path`."""
     temporary.unlink(missing_ok=True)
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, OWNER_ONLY)
     with os.fdopen(fd, "wb") as file:

@@ -45,6 +45,7 @@ def list_(url: str, workspace: str, token_file: Any, json: bool) -> None:
 
     client = connect(url, workspace or None, token_file)
     sessions = client.call("session.list", allWorkspaces=not workspace, limit=AGENTS_MAX)["sessions"]
+    # The user's own terminal commands also have sessions, whose `agent` is the user's name.
     agents = [session for session in sessions if session["agent"] != current_user_name()]
     if json:
         output.print_json({"agents": agents})
@@ -195,7 +196,10 @@ def _halt_scope(halt: dict[str, Any]) -> tuple[str, str | None]:
 
 
 def _resume_workers(client: TerminalClient, workspace: str, member: str) -> int:
-    """Resume a member's paused workers in one workspace, or in all if it is ''. Return how many there were."""
+    """Resume a member's paused workers in one workspace, or in all if it is ''. Return how many there were.
+
+    It prints a note for each worker, and leaves the client in the last one's workspace.
+    """
     resumed = 0
     for pause in read_pauses(client):
         owner, _, _ = pause["instanceId"].rpartition("/")  # a member's instances are named MEMBER/NAME
@@ -209,6 +213,7 @@ def _resume_workers(client: TerminalClient, workspace: str, member: str) -> int:
 
 
 def _print_unconfirmed(answer: dict[str, Any]) -> None:
+    """Warn about each server of the fleet that has not confirmed a halt or a resume."""
     for url in answer["unconfirmed"]:
         output.print_note(f"the server {url} did not confirm this; it follows as soon as it reaches the store")
 

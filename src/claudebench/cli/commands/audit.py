@@ -127,6 +127,7 @@ def _verify_server(client: TerminalClient) -> VerifiedChain:
 
 
 def _verify_file(file: Path, key: Path) -> VerifiedChain:
+    """Verify the hash chain in an exported file with the audit keys in the file `key`. No server is needed."""
     import msgspec
 
     from claudebench.domains.audit.export import verify_file
@@ -142,6 +143,7 @@ def _verify_file(file: Path, key: Path) -> VerifiedChain:
 
 
 def _print_verdict(verdict: AuditVerdict) -> None:
+    """Print whether the audit log is intact, and the findings. Each finding covers the rows from `seq` to `to`."""
     unchecked = [finding for finding in verdict.findings if finding["kind"] == "unchecked"]
     unchecked_rows = sum(finding["to"] - finding["seq"] + 1 for finding in unchecked)
     if not verdict.intact:

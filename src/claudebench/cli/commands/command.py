@@ -42,6 +42,7 @@ def list_(client: TerminalClient, json: bool) -> None:
 
 
 def _command_row(method: dict[str, Any]) -> tuple[Any, ...]:
+    """Return the table row for an OpenRPC method. `changes` shows `operator` for any command that agents cannot run."""
     labels = method["x-claudebench"]
     if labels["right"] not in {"read", "work"}:
         changes = "operator"

@@ -95,6 +95,7 @@ add_commands(
 
 
 def print_value(answer: dict[str, Any]) -> None:
+    """Print a shared value. Version 0 means that there is none, and `siblings` are conflicting concurrent writes."""
     if not answer["version"]:
         output.print_note("The key has no value.")
     if siblings := answer.pop("siblings", None):

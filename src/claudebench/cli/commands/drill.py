@@ -186,5 +186,6 @@ def _print_report(report: RecoveryReport) -> None:
 
 
 def format_fault(row: RecoveryRow) -> list[str]:
+    """Return the cells of `FAULT_COLUMNS` for one kind of injected fault."""
     times = map(format_times, (row.noticed, row.reassigned, row.recovered))
     return [row.title, f"{row.lost} of {row.disturbed:,}", *times]

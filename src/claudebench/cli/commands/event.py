@@ -68,6 +68,7 @@ def _dead_letter_row(dead_letter: dict[str, Any]) -> tuple[Any, ...]:
 
 
 def print_group_lag(answer: dict[str, Any]) -> None:
+    """Print how far each partition of each consumer group is behind, and notes on dead letters and lost events."""
     output.print_table(
         LAG_COLUMNS, (_lag_row(group, partition) for group in answer["groups"] for partition in group["partitions"])
     )
@@ -280,6 +281,7 @@ def follow_events(client: TerminalClient, after: str | None, types: list[str]) -
 
 
 def _gap_message(data: str) -> str:
+    """Explain a `gap` message of the event stream: the requested position is before or after what the log holds."""
     gap = json.loads(data)
     if trimmed := gap.get("trimmed"):
         return f"the log was trimmed up to {trimmed}, after the requested position {gap['after']}"

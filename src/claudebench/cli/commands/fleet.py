@@ -65,7 +65,7 @@ def _server_row(server: dict[str, Any], urls: Mapping[str, str]) -> tuple[Any, .
 
 
 def _describe_partition(partition: dict[str, Any], urls: Mapping[str, str]) -> str:
-    """Return `since TIME: http://a, http://b | http://c`."""
+    """Describe a network partition by the servers on each side: `since TIME: http://a, http://b | http://c`."""
     return f"since {partition['since']}: {' | '.join(_join_urls(side, urls) for side in partition['sides'])}"
 
 
@@ -144,6 +144,7 @@ def show_instance(client: TerminalClient, instance_id: str, json: bool) -> None:
 
 
 def _held_tasks(client: TerminalClient, instance_id: str) -> Iterator[dict[str, Any]]:
+    """Yield the unfinished tasks that are assigned to an instance, fetching pages only as they are needed."""
     params: dict[str, Any] = {"assignedTo": instance_id, "orderBy": "updatedAt", "limit": PAGE_SIZE}
     while True:
         page = client.call("task.list", **params)

@@ -46,6 +46,7 @@ def print_components(answer: dict[str, Any]) -> None:
 
 
 def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
+    """Yield a row for each server process (`member`) that runs a component, or one padded row if there is none."""
     head = component["component"], component["strategy"], component["epoch"], component["phase"]
     for member in component["members"]:
         yield *head, member["process"], member["state"], member["epoch"], member["leaseUntil"], member.get("error")
@@ -55,7 +56,11 @@ def _component_rows(component: dict[str, Any]) -> Iterator[tuple[Any, ...]]:
 
 
 def switchover_progress(component: dict[str, Any]) -> str:
-    """Return the state of a switchover on one line."""
+    """Return the state of a switchover on one line.
+
+    A process counts as ready if it has reached the component's current epoch, in the state that the phase requires. A
+    component without a `target` strategy is not switching.
+    """
     members = component["members"]
     phase = component["phase"]
     if "target" not in component:

@@ -133,7 +133,11 @@ def _print_loss(loss: dict[str, Any]) -> None:
 
 
 def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:
-    """Yield a client for each workspace of the server, or for the one that `--workspace` names."""
+    """Yield a client for each workspace of the server, or for the one that `--workspace` names.
+
+    It is always the same client, switched to the next workspace, so finish using it before you advance.
+    CLAUDEBENCH_WORKSPACE does not narrow the selection.
+    """
     from claudebench.cli.client import connect
 
     client = connect(**server)

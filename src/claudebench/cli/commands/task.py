@@ -52,23 +52,23 @@ def print_output(client: TerminalClient, id_: str, follow: bool, as_json: bool) 
 def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[str]:
     """Yield a task's output piece by piece. With `follow`, keep waiting for more until the task ends."""
     after = ""
-    has_shown_nothing = True
+    needs_no_output_note = True
     client.is_following = follow
     while True:
         page = client.call("task.output", id=id_, after=after)
         if page.get("trimmed"):
             output.print_note("a part of the output was deleted from the event log")
         if page["text"]:
-            has_shown_nothing = False
+            needs_no_output_note = False
             yield page["text"]
         after = page["nextAfter"] or after  # an empty event log has no position
         if page["hasMore"]:
             continue
         if page["ended"] or not follow:
             return
-        if has_shown_nothing and sys.stderr.isatty():
+        if needs_no_output_note and sys.stderr.isatty():
             output.print_note(f"No output yet. To see why: claudebench task why {id_}")
-            has_shown_nothing = False
+            needs_no_output_note = False
         client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
 
 
@@ -110,6 +110,7 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 
 
 def print_tasks(answer: dict[str, Any]) -> None:
+    """Print a page of `task list`, how to get the next page, and the progress of the agents' own todo lists."""
     from claudebench.identity import OWNER
 
     extra_columns = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
@@ -246,6 +247,7 @@ def print_history(answer: dict[str, Any]) -> None:
 
 
 def print_taken(answer: dict[str, Any]) -> None:
+    """Print the task that `task next` has taken, or the server's hint if it has taken none."""
     if "id" not in answer:
         print_hint(answer)
         return
@@ -258,6 +260,7 @@ def print_taken(answer: dict[str, Any]) -> None:
 
 
 def print_finished(answer: dict[str, Any]) -> None:
+    """Print the result of `task finish`. A worker's program only reports the outcome; the worker ends the task."""
     if answer.get("isReported"):
         output.print_text(f"{answer['id']} is reported as {answer['outcome']}. Exit now; the worker then acts on it.")
         return

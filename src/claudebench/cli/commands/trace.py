@@ -133,7 +133,10 @@ def print_missing(servers: list[str]) -> None:
 
 
 def format_trace(trace: TraceTree) -> Iterator[str]:
-    """Yield the lines of a trace: a title, and a line for each step with its place in time."""
+    """Yield the lines of a trace: a title, and a line for each step with its place in time.
+
+    The time axis compresses long pauses. A line such as `5 s later:` marks each of them.
+    """
     rows = outline(trace)
     width = shutil.get_terminal_size((WIDTH, 0)).columns if sys.stdout.isatty() else WIDTH
     axis = TimeAxis((row.begin_us, row.end_us) for row in rows)

@@ -155,6 +155,7 @@ def _describe_backlog(answer: dict[str, Any]) -> str:
 
 
 def _show_progress(client: TerminalClient, total: int) -> None:
+    """Show a progress bar until no event waits for delivery. A dry run of `delivery.resume` only counts them."""
     with output.progress("events sent") as report:
         while waiting := client.call("delivery.resume", dryRun=True)["waiting"]:
             report(max(0, total - waiting), total)

@@ -85,7 +85,7 @@ class WorkerDisplay:
             self._running[job] = self._running[job]._replace(latest_line=line)
 
     def end(self, job: Job, outcome: str, reason: str = "") -> None:
-        """Report the end of an attempt. `outcome` is empty if it has been reported already."""
+        """Remove a task from the live table, count a failure, and print the outcome ('' if already reported)."""
         row = self._running.pop(job)
         if outcome in {"failed", "not started"}:
             self.failures += 1
@@ -112,6 +112,7 @@ class WorkerDisplay:
                 output.print_text(line)
 
     def _render(self) -> Any:
+        """Return the live table of running tasks: the id, elapsed time, text and latest output line of each."""
         from rich.table import Table
         from rich.text import Text
 
@@ -283,7 +284,11 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
 
 
 def _worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
-    """Return the prefix that separates another workspace's worktrees from the repository's own, since ids repeat."""
+    """Return the prefix for worktree names: '' in the repository's own workspace, and otherwise `WORKSPACE-`.
+
+    Task ids repeat between workspaces, so their worktrees would collide. Only plain programs can work for another
+    workspace; with coding agents, this raises SettingsError.
+    """
     if workspace == current_workspace():
         return ""
     if agent_names:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
@@ -325,6 +330,7 @@ def _propose_commands(checkout: Checkout, options: WorkerOptions) -> tuple[str, 
 def _create_plan(
     options: WorkerOptions, programs: Sequence[Program], agent_names: Sequence[str], worktrees: Worktrees | None
 ) -> WorkerPlan:
+    """Validate the options and convert them to the worker's configuration. `worktrees` is None for `worker`."""
     if options.concurrency and (options.min_ or options.max_):
         raise SettingsError("use either --concurrency, or --min and --max")
     min_concurrency = options.concurrency or options.min_ or 1

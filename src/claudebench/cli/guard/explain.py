@@ -176,7 +176,10 @@ def _rule_ids(explanation: ExplanationJson) -> set[str]:
 
 
 def _would_loosen(file: RuleFile, actions: dict[str, Action]) -> bool:
-    """Whether a file has an exception from one of these rules, or an override that makes one less strict."""
+    """Whether a rules file would make one of the matched rules less strict, by an exception or an override.
+
+    `actions` maps the id of each matched rule to its action. An exception from a rule that denies does not count.
+    """
     if any(actions.get(exception.rule, "deny") != "deny" for exception in file.exceptions):
         return True
     return any(
@@ -219,6 +222,10 @@ def explanation_to_json(explanation: ExplainedDecision) -> ExplanationJson:
 
 
 def _text_to_json(checked: CheckedText, language: Language) -> CheckedTextJson:
+    """Convert a checked command line, path or tool name to JSON, with secrets masked.
+
+    Shell commands are numbered from 1, and each rule hit refers to its command by that number.
+    """
     script = checked.script
     commands = script.commands if script else ()
     numbers = {id(command): number for number, command in enumerate(commands, 1)}
@@ -247,7 +254,10 @@ def _text_to_json(checked: CheckedText, language: Language) -> CheckedTextJson:
 
 
 def _strictest_action(hits: list[RuleHitJson], commands: Collection[int | None]) -> Action:
-    """Return the decision on some commands. Rules for shared checkouts do not count: they need another agent."""
+    """Return the strictest action among the hits on the commands with these numbers. None is the whole text.
+
+    `shared` rules do not count, because they apply only while another agent works in the same place.
+    """
     actions = (hit["action"] for hit in hits if hit["command"] in commands and not hit["shared"])
     return max(actions, key=STRICTNESS.__getitem__, default="allow")
 
@@ -284,6 +294,7 @@ def _command_to_json(command: ShellCommand, number: int, decision: Action) -> Sh
 
 
 def _command_numbers(span: tuple[int, int]) -> list[int]:
+    """Convert a half-open range of command indexes to the numbers that the output shows, which start at 1."""
     return [index + 1 for index in range(*span)]
 
 
@@ -412,6 +423,7 @@ def _with_progress(cases: list[ExpectedDecision], *, json: bool) -> Iterable[Exp
 
 
 def _find_failure(guard: Guard, expected: ExpectedDecision) -> CorpusFailure | None:
+    """Decide one line of a `guard test` file. Return the details if the decision is unexpected, or else None."""
     case = expected.case
     decision = guard.decide(ToolCall("Bash", {"command": case.line}, cwd=case.cwd))
     if decision.decision in expected.accepted:

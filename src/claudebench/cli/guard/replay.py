@@ -100,6 +100,7 @@ def replay(client: TerminalClient, file: Path, since: str, json: bool) -> None:
         recorded = event["payload"].get("wouldBe", event["payload"]["decision"])
         before = "ask" if rule_id in asking else recorded
         decision = guard.decide(call)
+        # A `shared` rule matched, so another agent worked there at the time. Assume the same for the new decision.
         if decision.effects and decision.effects.if_shared and rule_id in shared_rules:
             decision = decision.effects.if_shared
         counts[before, decision.decision] += 1
@@ -165,6 +166,7 @@ def _with_progress(events: Iterator[dict[str, Any]], *, json: bool) -> Iterator[
 def _print_report(
     counts: Counter[tuple[str, str]], changes: list[ChangedDecision], version: str, *, json: bool
 ) -> None:
+    """Print the changed decisions and a total. `counts` has the number of calls for each (old, new) decision."""
     total = sum(counts.values())
     if json:
         decisions = [{"before": before, "after": after, "calls": calls} for (before, after), calls in counts.items()]
@@ -237,7 +239,10 @@ def learn(client: TerminalClient, workspace: str | None, since: str, *, apply: b
 
 
 def recorded_questions(client: TerminalClient, workspace: str | None, after: str) -> Iterator[RecordedQuestion]:
-    """Yield the questions that rules have asked after a position, in one workspace or in all."""
+    """Yield the questions that rules have asked after a position, in one workspace or in all.
+
+    Each question's outcome is rebuilt from its events. The client stays in the last workspace that was read.
+    """
     workspaces = [workspace] if workspace else client.call("workspace.list")["workspaces"]
     for name in workspaces:
         client.select_workspace(name)
@@ -310,6 +315,7 @@ def to_toml(proposal: Proposal, known_ids: set[str]) -> str:
 
 
 def _proposal_comment(proposal: Proposal) -> str:
+    """Return the TOML comment above a proposed rule: how often and where the user gave this answer."""
     repositories = {directory for covered in proposal.covered for directory in covered.directories}
     where = f"{len(repositories)} repositories" if len(repositories) > 1 else "one repository"
     answer = "allowed" if proposal.is_allowed else "denied"

@@ -215,6 +215,7 @@ def _file_status(file: RuleFileStatus) -> str:
 
 
 def _rule_summary(rule: Rule, effective: EffectiveRules) -> RuleSummary:
+    """Summarise a rule. If it names no tools, list the kinds of tools for which it has conditions."""
     tables_by_kind = {"any shell": rule.command, "any writer": rule.file, "any other": rule.call}
     tools = list(rule.tools) or [kind for kind, tables in tables_by_kind.items() if tables]
     origin = _rule_origin(rule, effective)

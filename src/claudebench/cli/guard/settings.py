@@ -58,6 +58,7 @@ def show_or_set_mode(name: str | None, here: bool, cwd: Path, json: bool) -> Non
 
 
 def show_mode(cwd: Path, *, json: bool) -> None:
+    """Print the guard's mode in `cwd`. Note if the repository overrides the user's, or if watch mode is on anywhere."""
     effective = load_rules(cwd)
     mode = effective.rules.mode
     file = read_user_rules()
@@ -74,6 +75,7 @@ def show_mode(cwd: Path, *, json: bool) -> None:
 
 
 def set_mode(mode: str, cwd: Path, *, here: bool, json: bool) -> None:
+    """Save a mode in the user's rules file and print the result. With `here`, it is only for `cwd`'s repository."""
     if mode not in EFFECTS:
         raise SettingsError(f"{mode!r} is no mode; use one of {', '.join(get_args(Mode))}")
     path = change_user_rules(lambda text: _with_mode_here(text, mode, cwd) if here else _with_mode(text, mode))
@@ -136,6 +138,7 @@ def show_packs(cwd: Path, *, json: bool) -> None:
 
 
 def switch_packs(action: str, names: tuple[str, ...], cwd: Path, *, json: bool) -> None:
+    """Enable or disable rule packs in the user's rules file. Warn if another file keeps a disabled pack on."""
     if action not in ACTIONS or not names:
         raise SettingsError("type: claudebench guard packs enable NAME, or: claudebench guard packs disable NAME")
     for name in names:

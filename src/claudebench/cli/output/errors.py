@@ -85,6 +85,7 @@ HINTS = (
 
 
 def exit_code(error: ClaudeBenchError) -> int:
+    """Return an error's exit code. The reason `server` means that the client got no reply from the server itself."""
     if isinstance(error, SettingsError):
         return USAGE
     if isinstance(error, Unavailable | TimedOut) and error.data.get("reason") == "server":
@@ -93,6 +94,7 @@ def exit_code(error: ClaudeBenchError) -> int:
 
 
 def format_error(error: ClaudeBenchError) -> str:
+    """Return an error and its hints on one line. Suggested commands get this command line's `--workspace`."""
     return _join(map(with_workspace, _error_parts(error)))
 
 

@@ -43,12 +43,12 @@ class SectionedGroup(click.Group):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._sections: dict[str | None, str] = {}
+        self._section_by_command: dict[str | None, str] = {}
 
     def add_section(self, title: str, *commands: click.Command) -> None:
         for command in commands:
             self.add_command(command)
-            self._sections[command.name] = title
+            self._section_by_command[command.name] = title
 
     def load_all(self) -> Self:
         """Replace every lazy command by the real one, at all levels. This is for documentation and tests."""
@@ -82,7 +82,7 @@ class SectionedGroup(click.Group):
         sections = dict[str, list[tuple[str, str]]]()
         for name in names:
             row = name.ljust(width), self.commands[name].get_short_help_str(formatter.width - width - 4)
-            sections.setdefault(self._sections.get(name, "Commands"), []).append(row)
+            sections.setdefault(self._section_by_command.get(name, "Commands"), []).append(row)
         for title, rows in sections.items():
             with formatter.section(title):
                 formatter.write_dl(rows)

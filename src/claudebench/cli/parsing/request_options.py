@@ -314,6 +314,10 @@ def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, A
 
 
 def _connect(command: RequestCommand, params: dict[str, Any], values: dict[str, Any]) -> TerminalClient:
+    """Return a client for the command's workspace. `params` is the request, and `values` has the parsed options.
+
+    A command that changes state may create the workspace. One that addresses an agent uses that agent's by default.
+    """
     from claudebench.cli.client import connect, select_workspace_of
 
     may_create = command.changes and not command.names_agent

@@ -84,6 +84,7 @@ def _has_row(item: ReviewItem) -> bool:
 
 
 def _summarise_task(item: ReviewItem) -> Iterator[Line]:
+    """Yield a task's lines in the summary: its title, warnings, details such as the check's error, and its worktree."""
     yield "same", _title(item)
     change = item.change or CodeChange()
     for warning in change.warnings:

@@ -125,7 +125,10 @@ def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> Scre
 
 
 def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> list[tuple[str, str]]:
-    """Return the lines above the page with their styles: halts, the last answer, and the question that waits."""
+    """Return the lines above the page with their styles: halts, the last answer, and the question that waits.
+
+    This also sets `prompt.is_visible`. A question that does not fit is replaced by a notice, and cannot be answered.
+    """
     from rich.text import Text
 
     def wrap(texts: list[str], first_style: str, style: str = "") -> list[tuple[str, str]]:

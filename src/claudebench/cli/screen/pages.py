@@ -22,7 +22,7 @@ NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
 WORKSPACES_READ = 10  # each takes two calls
 TASKS_READ = 50
-QUESTIONS_SHOWN = 3
+ALERTS_PER_KIND_MAX = 3  # for destructive calls, and for tasks with a question
 QUESTION_CHARACTERS = 120
 FIRST_STEPS = (
     "No agent is running.",
@@ -101,7 +101,12 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
 
 
 def _describe_deadlocks(sessions: Iterable[dict[str, Any]]) -> list[str]:
-    """Return a line for each cycle of sessions that wait for each other's files."""
+    """Return a line for each cycle of sessions that wait for each other's files.
+
+    The server sets `deadlock` on only one session of a cycle: the one that began to wait last, and must give way. So no
+    cycle appears twice. The field lists the cycle's files with their holders, starting with that session's file. The
+    line ends with the command that releases this file, which breaks the cycle.
+    """
     lines = []
     for session in sessions:
         if files := session.get("deadlock"):
@@ -115,6 +120,7 @@ def _describe_deadlocks(sessions: Iterable[dict[str, Any]]) -> list[str]:
 
 
 def _session_row(session: dict[str, Any], workspace: str, *, has_question: bool) -> tuple[str, ...]:
+    """Return a session's cells: its name, its workspace, its task and todo progress (`plan`), and its activity."""
     task = session.get("task")
     if session["guarded"]:
         activity = f"{describe_activity(session)}, {format_duration(session['activeMs'])}"
@@ -135,15 +141,18 @@ def name_agent(session: dict[str, Any]) -> str:
 
 
 def describe_activity(session: dict[str, Any]) -> str:
+    """Return what a session is doing, reworded to address the user."""
     return str(session["activity"]).replace("waiting for the user", "waiting for you")
 
 
 def _describe_task(holder: dict[str, Any]) -> str:
+    """Return the id and text of the task in a session or a lease, or `-` without one."""
     task = holder.get("task")
     return f"{task['id']} {task['text']}" if task else "-"
 
 
 def read_tasks(client: TerminalClient) -> ScreenPage:
+    """Return the page of open tasks. The last column shows who has a task, or else its state."""
     tasks = _read_open_tasks(client)
     names = short_names(client, tasks)
     rows = [
@@ -157,6 +166,7 @@ def _state(task: dict[str, Any]) -> str:
 
 
 def read_files(client: TerminalClient) -> ScreenPage:
+    """Return the page of leased files: those that one agent is changing, and others therefore cannot."""
     leases = client.call("lease.list", allWorkspaces=True)["leases"]
     names = short_names(client, leases)
     rows = [
@@ -175,6 +185,7 @@ def read_files(client: TerminalClient) -> ScreenPage:
 
 
 def read_denied(client: TerminalClient) -> ScreenPage:
+    """Return the page of tool calls that the guard has denied recently."""
     calls = client.call("session.list_denied")["calls"]
     names = short_names(client, calls)
     rows = [
@@ -185,7 +196,10 @@ def read_denied(client: TerminalClient) -> ScreenPage:
 
 
 def _read_open_tasks(client: TerminalClient) -> list[dict[str, Any]]:
-    """Return the open tasks of the most recently changed workspaces: first those in progress, then pending ones."""
+    """Return the open tasks of the most recently changed workspaces: first those in progress, then pending ones.
+
+    The client stays in the last workspace that was read.
+    """
     tasks = []
     for workspace in client.call("workspace.list")["workspaces"][:WORKSPACES_READ]:
         client.select_workspace(workspace)
@@ -208,13 +222,13 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 
 def read_alerts(client: TerminalClient) -> list[str]:
     """Return the alert lines: data loss, destructive calls, halts, paused workers, and tasks with a question."""
-    problems = client.call("problem.list", allWorkspaces=True, limit=QUESTIONS_SHOWN)
+    problems = client.call("problem.list", allWorkspaces=True, limit=ALERTS_PER_KIND_MAX)
     own_member = read_identity(client).member if problems["asking"] else ""
-    asking_tasks = [task for task in problems["asking"][:QUESTIONS_SHOWN] if task.get("member", "") == own_member]
+    asking_tasks = [task for task in problems["asking"][:ALERTS_PER_KIND_MAX] if task.get("member", "") == own_member]
     alerts = []
     if loss := problems.get("loss"):
         alerts.append(loss)
-    alerts += map(_describe_destruction, problems.get("destroyed", [])[:QUESTIONS_SHOWN])
+    alerts += map(_describe_destruction, problems.get("destroyed", [])[:ALERTS_PER_KIND_MAX])
     alerts += map(describe_halt, client.call("agent.list_halts")["halts"])
     alerts += map(_describe_pause, problems["pauses"])
     alerts += map(_describe_task_question, asking_tasks)
@@ -222,6 +236,7 @@ def read_alerts(client: TerminalClient) -> list[str]:
 
 
 def _describe_destruction(destruction: dict[str, Any]) -> str:
+    """Return the alert for a tool call that destroyed work, with the command that undoes it."""
     return (
         f"{destruction['instanceId']} destroyed {destruction['what']} {format_duration(destruction['ageMs'])} ago; "
         f"to undo it: claudebench undo {destruction['call']}; to dismiss it: claudebench open"

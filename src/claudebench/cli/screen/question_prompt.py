@@ -45,9 +45,9 @@ class QuestionPrompt:
         self._overdue_keys: set[tuple[str, str]] = set()
         self._client = client
         self.identity = OPERATOR  # until the server has replied
-        self._scope_index = 0
-        self._shown_s = inf  # when the first question appeared on the screen
-        self._result_s = 0.0  # when `result` was set
+        self._scope_index = 0  # into `SCOPES`: how long the next answer applies
+        self._shown_at_s = inf  # when the first question appeared on the screen
+        self._result_at_s = 0.0  # when `result` was set
 
     def refresh(self) -> None:
         """Reload the questions that the user may answer, and decide whether to ring the terminal's bell.
@@ -57,13 +57,13 @@ class QuestionPrompt:
         """
         try:
             listed = self._client.call("approval.list", allWorkspaces=True)["questions"]
-            if self.identity is OPERATOR:
+            if self.identity is OPERATOR:  # still the placeholder: `read_identity` always returns a new object
                 self.identity = read_identity(self._client)
         except ClaudeBenchError:
             self.questions = self.questions[:1] if self.input else []  # nobody can answer them now
             raise
         answerable = [question for question in listed if self._may_answer(question)]
-        if monotonic() - self._result_s > RESULT_SHOWN_S:
+        if monotonic() - self._result_at_s > RESULT_SHOWN_S:
             self.result = ""
         self._merge_questions(answerable)
         overdue_keys = {
@@ -105,10 +105,14 @@ class QuestionPrompt:
 
     def mark_shown(self) -> None:
         """Record that the screen was drawn. A question can be answered `ANSWER_AFTER_S` after it first appears."""
-        self._shown_s = min(self._shown_s, monotonic())
+        self._shown_at_s = min(self._shown_at_s, monotonic())
 
     def press(self, keys: str) -> bool:
-        """Handle pressed keys, and return whether they belonged to the question."""
+        """Handle pressed keys, and return whether they belonged to the question.
+
+        An open text input takes all keys. A question that does not fit on the screen can only be postponed. One that
+        has just appeared swallows its keys, because they were probably meant for the previous question.
+        """
         if self.input:
             if not self.input.press(keys):
                 self.input = None
@@ -118,7 +122,7 @@ class QuestionPrompt:
             return False
         if not self.is_visible and key != LATER:
             return False
-        if monotonic() - self._shown_s >= ANSWER_AFTER_S:
+        if monotonic() - self._shown_at_s >= ANSWER_AFTER_S:
             _, action = KEYS[key]
             action(self)
         return True
@@ -152,9 +156,11 @@ class QuestionPrompt:
         self._answer("deny")
 
     def begin_reason(self) -> None:
+        """Open a text input. Enter then denies the first question, with the typed text as the reason."""
         self.input = TextInput("Reason for the agent", partial(self._answer, "deny"))
 
     def change_scope(self) -> None:
+        """Cycle through how long the answer applies: to this call, for the agent's session, or always."""
         self._scope_index = (self._scope_index + 1) % len(SCOPES)
 
     def show_next(self) -> None:
@@ -184,8 +190,9 @@ class QuestionPrompt:
         return reply
 
     def _report(self, result: str) -> None:
+        """Set the message that the screen shows about the last action. `refresh` clears it after `RESULT_SHOWN_S`."""
         self.result = result
-        self._result_s = monotonic()
+        self._result_at_s = monotonic()
 
     def _set_questions(self, questions: list[dict[str, Any]]) -> None:
         """Replace the queue. If the first question changes, reset the scope and the delay before it takes keys."""
@@ -193,7 +200,7 @@ class QuestionPrompt:
         new_first = question_key(questions[0]) if questions else None
         if new_first != old_first:
             self._scope_index = 0
-            self._shown_s = inf
+            self._shown_at_s = inf
         self.questions = questions
 
 

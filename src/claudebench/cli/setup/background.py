@@ -1,4 +1,8 @@
-"""Starts and stops the server in the background: `up --detach`, `status` and `stop`."""
+"""Starts and stops the server in the background: `up --detach`, `status` and `stop`.
+
+The holder is the server process that has locked the data directory. The remembered settings are those of the last
+manual start. `ServerStarter` saves them, and uses them when a hook or a command starts the server automatically.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +92,11 @@ def start(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
 
 
 def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
-    """Like `start`, for a caller that holds `ServerStarter.lock`."""
+    """Start the server unless it is running, and return when it is ready. The caller holds `ServerStarter.lock`.
+
+    It also saves the settings and enables automatic starts. `options` are as for `start`; only `up --detach` passes
+    them.
+    """
     directory = DataDir(data_dir)
     starter = ServerStarter(directory.path)
     remembered = starter.read(REMEMBERED)
@@ -118,7 +126,7 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
     # Automatic starts rely on the directory's lock to detect a stopped server. One with an external store has no lock.
     if directory.find_holder():
         starter.write(REMEMBERED, {**settings, "url": url, "automatic": True})
-        starter.set_state()
+        starter.set_state()  # clear an earlier `stop` or failure, which would block automatic starts
     return Started(url, is_new=not holder)
 
 
@@ -309,7 +317,7 @@ def stop(data_dir: str | None, json: bool) -> None:
     """Stop the server on this machine. Agents can only read until `claudebench up` or a restart of the machine."""
     path = load(data_dir=data_dir).data_dir
     starter = ServerStarter(path)
-    starter.set_state(stopped=True)
+    starter.set_state(stopped=True)  # blocks automatic starts
     was_running = stop_server(path)  # before taking the lock, which a hanging start would never release
     if starter.read(REMEMBERED):
         with starter.lock():  # a start may have been under way
@@ -388,6 +396,7 @@ def _has_open(pid: int, file: Path) -> bool:
 
 
 def _wait_until_stopped(directory: DataDir, pid: int) -> None:
+    """Wait until process `pid` has released the data directory's lock, or raise TimedOut."""
     deadline = time.monotonic() + STOP_WITHIN_S
     while True:
         holder = directory.find_holder()

@@ -179,7 +179,11 @@ def _check_token_for_agents(server: str, token_file: Path) -> None:
 
 
 def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Path) -> Setup:
-    """Start the local server if one is needed, and write the agents' settings so that they use the server."""
+    """Start the local server if one is needed, and write the agents' settings so that they use the server.
+
+    Nothing is started if a dry run fails for every agent. A server from before an update is restarted, and the settings
+    of earlier runs are renewed. With `--service`, the login service is enabled too.
+    """
     if options.server and options.token_file:
         _check_token_for_agents(options.server, options.token_file)
     if options.server and options.check:
@@ -238,6 +242,7 @@ def _shell_variables(link: ServerLink) -> str:
 
 
 def _start_server(data_dir: Path, *, is_update: bool) -> background.Started:
+    """Start the user's server, or with `is_update` replace the running one, which has an older build."""
     try:
         return restart.restart_server(data_dir) if is_update else background.start(data_dir)
     except Exit:  # the server has printed why
@@ -369,7 +374,7 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
     with backups.locked():
         installed = {file.agent for file in backups.find_installed(files)}
         if backups.remove(files, dry_run=True).changes:
-            permit_hook_removal(data_dir)
+            permit_hook_removal(data_dir)  # otherwise the guard makes running sessions reject the change
         if service in files:
             user_service.disable()
         changes, failures = backups.remove(files)
@@ -390,6 +395,7 @@ def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: boo
 
 
 def _leave_shared_server() -> None:
+    """Delete the URL and tokens that `claudebench join` saved, if any. The server keeps the member."""
     if membership := find_membership():
         shutil.rmtree(membership_folder())
         output.print_note(f"  left {membership.url}; for a server of your own: claudebench init")

@@ -60,6 +60,7 @@ def _follow(file: BinaryIO, path: Path) -> Generator[bytes]:
 
 
 def _print_line(raw_line: bytes, *, json: bool) -> None:
+    """Print one JSON line of the log, as JSON or as `TIME LEVEL EVENT key=value ...`."""
     line = raw_line.decode(errors="replace").rstrip()
     fields = {"event": line}  # for a line that is not JSON, such as a startup error
     if line.startswith("{"):

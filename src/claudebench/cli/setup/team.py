@@ -38,7 +38,7 @@ def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | No
     local_workspaces = read_names().owners
     names = []
     for name in workspace:
-        # Expand the names of this machine's repositories here. The server resolves all others.
+        # Expand the names of this machine's repositories here. The server expands all names without the suffix `EXACT`.
         full_name = expand_workspace(name, local_workspaces)
         names.append(full_name + EXACT if full_name in local_workspaces else name)
     change = client.call("member.add", **member, url=(public_url or "").rstrip("/"), workspaces=names)

@@ -94,6 +94,7 @@ class Installation:
 
 
 async def _read_store_facts(address: StoreAddress, settings: Settings) -> StoreFacts:
+    """Connect to the store directly, and read its version, latency, clock offset and configuration problems."""
     connection = create_connection(address, timeout_s=STORE_WITHIN_S)
     await connection.open(STORE_WITHIN_S)
     try:

@@ -51,6 +51,7 @@ _REQUIREMENT = re.compile(r"([\w.-]+)[^;]*>=([\d.]+)[^;]*$")
 
 
 def check_settings(installation: Installation) -> Finding:
+    """List the settings that the user has set, with their sources. An invalid `max_memory` raises an error."""
     parse_memory_size(installation.settings.max_memory)
     _, sources = load_remembered()
     configured = [f"{name} ({source})" for name, source in sources.items() if source != DEFAULT]
@@ -71,6 +72,7 @@ def check_rules(installation: Installation) -> Finding:
 
 
 def check_data_dir(installation: Installation) -> Finding:
+    """Check that the data directory is writable or can be created, and that other users have no access to it."""
     path = installation.settings.data_dir
     if not path.exists():
         return _check_creatable(path)
@@ -152,6 +154,7 @@ def quoted_command(message: str) -> str:
 
 
 def check_lock(installation: Installation) -> Finding:
+    """Check that no directory is in the place of a lock file, and report which server uses the data directory."""
     for name in ("lock", "store.lock"):
         path = installation.settings.data_dir / name
         if path.is_dir():
@@ -196,6 +199,7 @@ def check_sizes(installation: Installation) -> Finding:
 
 
 def check_port(installation: Installation) -> Finding:
+    """Check that the configured port is used by the user's own server, or can be bound."""
     host = installation.settings.host
     port = installation.settings.port
     holder = installation.holder

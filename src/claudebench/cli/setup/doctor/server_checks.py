@@ -61,6 +61,7 @@ def check_server(installation: Installation) -> Finding:
 
 
 def check_halts(installation: Installation) -> Finding:
+    """Warn if `claudebench halt` is in force, and suggest the command that ends the first halt."""
     try:
         halts = installation.call("agent.list_halts")["halts"]
     except Unavailable:
@@ -119,6 +120,7 @@ def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
 
 
 def check_undo(installation: Installation) -> Finding:
+    """Report the disk usage of the undo snapshots, or their problems, which the server words as `PROBLEM; FIX`."""
     try:
         status = installation.call("undo.status")
     except Unavailable:
@@ -161,6 +163,7 @@ def check_usage(installation: Installation) -> Finding:
 
 
 def check_store(installation: Installation) -> Finding:
+    """Check that the store answers and is configured correctly. An embedded store that is not running passes."""
     store = installation.store
     note = "" if installation.settings.redis_url else JEMALLOC_NOTES.get(check_jemalloc(find_engine().path), "")
     if store is None:
