@@ -128,7 +128,7 @@ class App:
         """
         self.settings = settings
         self.child = child
-        self.owns_store = not (settings.redis_url or child)
+        self.owns_store = not (settings.redis_url or child)  # whether this process runs the embedded store
         self.build = running_build()
         self.ready = False
         self.tokens: ServerTokens | None = None
@@ -139,7 +139,7 @@ class App:
         self.event_loop = EventLoopMonitor()
         self.garbage_collector = GarbageCollectorMonitor()
         self.tracer = Tracer(self.event_loop, is_on=settings.tracing == "on")
-        self._given_ms = given_ms
+        self._given_ms = given_ms  # returns a time that replaces the store's clock in tests, or ''
         self._closing = AsyncExitStack()
 
     @property
@@ -172,7 +172,10 @@ class App:
         self.services[Servers].url = self.settings.advertise or url
 
     def withdraw_url(self) -> None:
-        """Stop counting as ready, so that hooks wait for the next server instead of denying their calls."""
+        """Remove the URL from the data directory's lock file, because this server is stopping.
+
+        Hooks then wait for the next server instead of denying their tool calls.
+        """
         if self.owns_store:
             with suppress(OSError):
                 self.data_dir.update_lock_file(url=None)
@@ -187,7 +190,7 @@ class App:
         """
         if not name:
             return identity.workspaces[0] if identity.workspaces else self.settings.workspace
-        bare = name.removesuffix(EXACT)
+        bare = name.removesuffix(EXACT)  # this suffix marks a name that must not be expanded
         may_be_short = bare == name
         if not is_workspace(bare):
             raise InvalidParams(
@@ -222,6 +225,10 @@ class App:
         return cast("Health", answer.result)
 
     async def _start(self) -> None:
+        """Load the user's apps, open the data directory, and start all services.
+
+        With the embedded store, `reversible_start` lets a failed update return to the data from before it.
+        """
         settings = self.settings
         store = self.store = ServerStore(settings, self.data_dir, self.child)
         database = DatabaseAddress.from_settings(
@@ -236,6 +243,7 @@ class App:
     async def _start_services(
         self, store: ServerStore, database: DatabaseAddress | None, apps: LoadedApps, closing: AsyncExitStack
     ) -> None:
+        """Start the store, the services and their background loops. Each registers its cleanup with `closing`."""
         settings = self.settings
         await store.start(SCRIPTS, closing)
         await _load_app_scripts(store, apps)
@@ -251,6 +259,7 @@ class App:
         self.record = ServerRecord(self.services, database, projections, may_project=not self.child)
         closing.push_async_callback(self.record.close)
         await self.record.reconcile_store()
+        # Clients from other machines can reach any server of a shared store, so all need the same tokens.
         is_reachable = settings.token or settings.allowed_hosts or not settings.is_loopback
         if self.tokens and settings.redis_url and is_reachable:
             await self.services[Servers].check_tokens(self.tokens.secret(settings))
@@ -280,6 +289,7 @@ class App:
             services[HookChain].add(link)
 
     def _create_metrics(self, store: ServerStore) -> MetricsCollector:
+        """Create the collector of metrics and health. Each health check returns its problem, or '' if it has none."""
         services = self.services
         return MetricsCollector(
             store.connection,
@@ -302,7 +312,7 @@ class App:
         )
 
     def _add_dependent_services(self, store: ServerStore, apps: LoadedApps, closing: AsyncExitStack) -> None:
-        """Create the services that need all others."""
+        """Create the services that need those of all domains: metrics, subscribers, the dispatcher and maintenance."""
         services = self.services
         self.backlog = BacklogMonitor(
             services[TaskStore],

@@ -68,7 +68,7 @@ class MovableProtocol(HttpProtocol):
         super().__init__(server)
         self._choose = choose
         self._received = received
-        self._runs_commands = False
+        self._last_was_command = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -80,11 +80,11 @@ class MovableProtocol(HttpProtocol):
         request = _REQUEST.match(data) if self._parser and not has_unfinished else None
         if request:
             is_command = bool(request["command"]) and not _MAIN_ONLY_COMMAND.search(data)
-            stays_here = is_command and self._runs_commands  # consecutive commands use the same process
+            stays_here = is_command and self._last_was_command  # consecutive commands use the same process
             channel = None if stays_here else self._choose(is_command)
             if channel and channel.send(self.transport, data):
                 return
-            self._runs_commands = is_command
+            self._last_was_command = is_command
         super().data_received(data)
 
 
@@ -96,10 +96,10 @@ class PeerLink:
     """
 
     def __init__(self, end: socket.socket, server: HttpServer) -> None:
-        self._end = end
+        self._socket = end
         self._create_protocol = server.create_protocol
         self._loop = asyncio.get_running_loop()
-        self._unconfirmed = deque[asyncio.Transport]()
+        self._unconfirmed = deque[asyncio.Transport]()  # sent, and still open here; oldest first
         self.ready = self._loop.create_future()
         end.setblocking(False)
         for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # they limit the size of a datagram
@@ -110,7 +110,7 @@ class PeerLink:
     def send(self, transport: asyncio.Transport, data: bytes) -> bool:
         """Move a connection. Return False if the other process has ended, or too many connections wait for it."""
         try:
-            socket.send_fds(self._end, [data], [transport.get_extra_info("socket").fileno()])
+            socket.send_fds(self._socket, [data], [transport.get_extra_info("socket").fileno()])
         except OSError:
             return False
         transport.pause_reading()
@@ -118,22 +118,24 @@ class PeerLink:
         return True
 
     def close(self) -> None:
-        self._loop.remove_reader(self._end)
-        self._end.close()
+        """Close the link, and this process's copies of the connections that the peer has not confirmed."""
+        self._loop.remove_reader(self._socket)
+        self._socket.close()
         while self._unconfirmed:
             self._unconfirmed.pop().abort()
 
     def _receive(self) -> None:
         """Handle one datagram: a moved connection, the confirmation of one that we sent, or the ready signal."""
         with suppress(OSError):  # without a confirmation, the sender closes its copy as an idle connection
-            data, files, *_ = socket.recv_fds(self._end, READ_BYTES_MAX, 1)
+            data, files, *_ = socket.recv_fds(self._socket, READ_BYTES_MAX, 1)
             for file in files:
                 os.set_inheritable(file, False)
                 create = partial(self._create_protocol, data)
                 self._loop.create_task(self._loop.connect_accepted_socket(create, socket.socket(fileno=file)))
             if data:
-                self._end.send(b"")
+                self._socket.send(b"")
             elif self.ready.done():
+                # Confirmations arrive in the order of sending. This closes only our copy of the socket.
                 self._unconfirmed.popleft().abort()
             else:
                 self.ready.set_result(None)
@@ -145,17 +147,21 @@ class ProcessGroup:
     def __init__(self, app: App, server: HttpServer) -> None:
         self._app = app
         self._server = server
-        self._numbers = count(1)
-        self._turns: deque[PeerLink | None] = deque([None])  # None is this process
+        self._child_numbers = count(1)
+        self._round_robin: deque[PeerLink | None] = deque([None])  # a link to each running process; None is this one
         self._children: dict[int, Process] = {}  # the latest of each slot
         self._supervisors = Background()
-        self._started = asyncio.get_running_loop().create_future()
-        self._main: PeerLink | None = None
+        self._started = asyncio.get_running_loop().create_future()  # done when all children are ready
+        self._link_to_main: PeerLink | None = None  # None in the main process itself
         if app.settings.processes > 1:
             server.create_protocol = partial(MovableProtocol, server, self._choose)
 
     async def start(self) -> None:
-        """Start the app, then the children. Raise Unavailable if one ends before all are ready."""
+        """Start the app, then the children. Raise Unavailable if one ends before all are ready.
+
+        In a child, this starts the app and connects to the main process. All processes count their HTTP connections in
+        one shared file, so that the limits apply to the server as a whole.
+        """
         await self._app.start()
         processes = self._app.settings.processes
         child = self._app.child
@@ -166,13 +172,13 @@ class ProcessGroup:
         self._app.services.add(ProcessSamples(self._app))
         if child:
             self._server.connections.share(child.counts, child.slot, processes)
-            self._main = PeerLink(socket.socket(fileno=child.channel), self._server)
+            self._link_to_main = PeerLink(socket.socket(fileno=child.channel), self._server)
             return
-        self._counts = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as the server runs
-        self._counts.truncate(16 * processes)  # two 8-byte counters per process
-        self._server.connections.share(self._counts.fileno(), 0, processes)
+        self._connection_counts_file = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as the server runs
+        self._connection_counts_file.truncate(16 * processes)  # two 8-byte counters per process
+        self._server.connections.share(self._connection_counts_file.fileno(), 0, processes)
         checks = self._app.services[MetricsCollector].health_checks
-        checks["processes"] = lambda: "" if len(self._turns) == processes else CHILD_MISSING
+        checks["processes"] = lambda: "" if len(self._round_robin) == processes else CHILD_MISSING
         self._supervisors.start({f"process {slot}": partial(self._supervise, slot) for slot in range(1, processes)})
         await self._started
 
@@ -187,23 +193,30 @@ class ProcessGroup:
         await self._supervisors.stop()
 
     def _choose(self, is_command: bool) -> PeerLink | None:  # noqa: FBT001
-        """Return the link to the process that should serve a request, or None for this one. Commands go round-robin."""
+        """Return the link to the process that should serve a request, or None for this one. Commands go round-robin.
+
+        Other requests go to the main process. A child's rotation has only the child itself, so it keeps its commands.
+        """
         if not is_command or self._server.stopping.is_set():
-            return self._main
-        self._turns.rotate(-1)
-        return self._turns[-1]
+            return self._link_to_main
+        self._round_robin.rotate(-1)
+        return self._round_robin[-1]
 
     async def _supervise(self, slot: int) -> None:
-        """Run one child. `Background` logs its end, and calls this again."""
+        """Start the child of a slot, give it a share of the commands once it is ready, and wait until it ends.
+
+        If it ends while the server starts, the start fails. Later, `RestartLoop` makes `Background` log the end and
+        call this again.
+        """
         if self._started.done() and was_replaced():
             raise RestartLoop(f"another version was installed, so an ended process is not replaced; run: {RESTART}")
         with ExitStack() as cleanup:
             process, channel = await self._launch(slot, cleanup)
             ended = asyncio.create_task(process.wait())
             await asyncio.wait((ended, channel.ready), return_when=asyncio.FIRST_COMPLETED)
-            self._turns.append(channel)
-            cleanup.callback(self._turns.remove, channel)
-            if len(self._turns) == self._app.settings.processes and not ended.done():
+            self._round_robin.append(channel)
+            cleanup.callback(self._round_robin.remove, channel)
+            if len(self._round_robin) == self._app.settings.processes and not ended.done():
                 self._finish_start()
             message = f"process {process.pid} of the server has ended with the code {await ended}"
         if not self._started.done():
@@ -219,14 +232,14 @@ class ProcessGroup:
         """Start a child, and return it with its link. Closing `cleanup` ends and unregisters the child."""
         servers = self._app.services[Servers]
         store_socket = self._app.store.connection.address.socket
-        name = f"{servers.name}.{next(self._numbers)}"
+        name = f"{servers.name}.{next(self._child_numbers)}"
         (main_end, child_end) = socket.socketpair(type=socket.SOCK_DGRAM)
         channel = cleanup.enter_context(closing(PeerLink(main_end, self._server)))
         servers.children.add(name)
         cleanup.callback(servers.children.remove, name)
         with child_end:
             await servers.refresh()  # first, so that a halt that begins now is also sent to the child
-            files = child_end.fileno(), self._counts.fileno()
+            files = child_end.fileno(), self._connection_counts_file.fileno()
             # uvloop leaves copies of the output open in a child, so a reader of `up --detach` would wait for its end.
             output = DEVNULL if self._app.settings.log_file else None
             process = await asyncio.create_subprocess_exec(

@@ -71,6 +71,7 @@ class ServerRecord:
 
     @property
     def checks(self) -> dict[str, Callable[[], str]]:
+        """The health checks by name. Each returns its problem, or '' if it has none."""
         projector = self.projector
         audit_writer = self.audit_writer
         if not (projector and audit_writer):
@@ -79,6 +80,8 @@ class ServerRecord:
 
     async def reconcile_store(self) -> None:
         """Reconcile the record with the store before the server accepts requests. Skipped if the database is down.
+
+        This also registers the callbacks that report changed workspaces to the projector, which copies events to SQL.
 
         Raises:
             IncompatibleStore: the record belongs to another store.
@@ -136,6 +139,7 @@ class ServerRecord:
 def _create_projector(
     server: Services, database: Database, projections: Sequence[Projection], audit_writer: AuditWriter
 ) -> Projector:
+    """Create the projector, which copies events from the store's log to the SQL record and the audit log."""
     settings = server.settings
     connection = server.connection
     stream = LogReader(connection)
@@ -158,16 +162,19 @@ def _create_projector(
 
 
 async def _hurry(projector: Projector, workspace: bytes) -> bytes:
+    """Handle another process's request to copy a workspace's events now, because a query waits for them."""
     projector.hurry(workspace.decode())
     return b""
 
 
 def _report_release(server: Services) -> None:
+    """Log an event that this server leaves the record to another server, because its writes keep failing."""
     payload = msgspec.json.encode({"server": server.process})
     server[Spool].send(Origin(server.settings.workspace), "record.released", server.process, payload)
 
 
 def _on_change(workspaces: Workspaces, projector: Projector | None, workspace: str) -> None:
+    """Register a workspace that this process has changed, and notify the projector of the change."""
     workspaces.add(workspace)
     if projector:
         projector.notify_change(workspace)

@@ -86,6 +86,7 @@ async def _run_until_quiet(projector: Projector, audit: AuditWriter) -> None:
     )
 
     async def write(workspace: str, start: str, raw_entries: list[Any]) -> bool:
+        """Send the log entries after position `start` to the process, and return whether it has stored them."""
         packed = msgspec.msgpack.encode(raw_entries)  # several times as fast as a pickle
         if heads := await _request(process, (workspace, start, packed, audit.known_chain(workspace), OWN_TOKENS)):
             audit.add_written(workspace, *heads)
@@ -128,6 +129,7 @@ async def serve() -> None:
     """In the second process, write batches until the input ends or a write fails, whose error the server will log."""
 
     async def write(workspace: str, start: str, packed: bytes, chain: AuditChainState, tokens: set[str]) -> None:
+        """Write a batch to the record and the audit log in one transaction. `tokens` are secrets to mask."""
         OWN_TOKENS.update(tokens)
         batch = EventBatch(workspace, start, [parse_entry(*raw_entry) for raw_entry in msgspec.msgpack.decode(packed)])
 

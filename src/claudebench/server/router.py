@@ -53,13 +53,14 @@ class RequestRouter:
         self._app = app
         self._is_stopping = False
         self._bodies = http.BodyReader(app.settings.timeouts.request_body_s)
+        # Unauthenticated requests have a separate memory limit, so that they cannot use up the one above.
         self._refused_bodies = http.BodyReader(app.settings.timeouts.request_body_s)
         self._access_control = AccessControl(app)
-        self._connections = StreamConnections(app.settings.max_streams)
-        self._updates = WeakValueDictionary[Identity, updates.UpdateFeed]()
+        self._streams = StreamConnections(app.settings.max_streams)
+        self._update_feeds = WeakValueDictionary[Identity, updates.UpdateFeed]()
         self._file_watches = FileWatches(app.settings.data_dir.resolve() / "watched-files")
         self.http_connections = HttpConnections(app.settings.max_connections)
-        app.count_connections = self._connections.count_by_kind
+        app.count_connections = self._streams.count_by_kind
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Return the response, or None after a stream. An unexpected error is logged, and the response refers to it."""
@@ -86,18 +87,24 @@ class RequestRouter:
             return _error_response(request, self._unexpected_error(request.path, error))
 
     def _unexpected_error(self, path: str, error: BaseException) -> ClaudeBenchError:
+        """Return the error for the client. Anything but a cancellation by the shutdown is logged as a bug."""
         if self._is_stopping and isinstance(error, asyncio.CancelledError):
             return Unavailable("the server stopped during the request; its result is not known", outcome="unknown")
         return log_internal_error(path, error)
 
     async def drain(self) -> None:
-        """End waiting calls, and close all open WebSockets and streams, before the server stops."""
+        """Prepare for the shutdown by ending everything that would otherwise keep a connection open.
+
+        Long polls for tasks and events return early, and WebSockets and streams are closed. The server's URL is also
+        removed from the data directory's lock file, so that hooks wait for the next server instead of denying tool
+        calls.
+        """
         self._is_stopping = True
         if self._app.ready:
             self._app.services[WaitingClaims].stop()
             self._app.services[EventWaits].stop()
             self._app.withdraw_url()
-        await self._connections.drain()
+        await self._streams.drain()
 
     async def _serve_stream(self, request: HttpRequest, workspace: str, path: str) -> None:
         """Serve a WebSocket, events or the updates of pages. The access is checked again for each command."""
@@ -107,15 +114,15 @@ class RequestRouter:
                 raise NotFound(f"no resource at {path[:100]}")
         elif path == updates.PATH:
             reader = self._page_request(request, workspace, path).identity
-            feed = self._updates.setdefault(reader, updates.UpdateFeed(self._app, reader))
-            await feed.answer(request, self._connections)
+            feed = self._update_feeds.setdefault(reader, updates.UpdateFeed(self._app, reader))
+            await feed.answer(request, self._streams)
             return
         app = self._ready_app()
         identity = self._access_control.authenticate(request, path)
         await app.services[Workspaces].load(workspace)
         grant_access = partial(self._access, app.resolve_workspace(workspace, identity), identity, request)
         tailer = app.services[Tailer]
-        connections = self._connections
+        connections = self._streams
         if is_websocket:
             await websocket.answer(request, grant_access, tailer=tailer, connections=connections, tracer=app.tracer)
         else:
@@ -156,6 +163,7 @@ class RequestRouter:
         full_name = workspace
 
         def grant_access() -> CallerAccess:
+            """Return the caller's access and note the workspace's full name, or raise the failed authentication."""
             nonlocal full_name
             if isinstance(identity, Unauthorized):
                 self._ready_app()  # a starting server does not know its members yet
@@ -209,6 +217,7 @@ class RequestRouter:
         return await routes.answer(page)
 
     def _page_request(self, request: HttpRequest, workspace: str, path: str) -> PageRequest:
+        """Authenticate a browser's request, and return it in the form that the dashboard's pages take."""
         app = self._ready_app()  # first, because a starting server does not know its browser sessions yet
         identity = self._access_control.authenticate(request, path)
         query = dict(parse_qsl(request.query.decode("latin-1")))
@@ -256,7 +265,7 @@ class RequestRouter:
                 raise Unauthorized("/metrics is about all workspaces; use a token that is not limited to some")
             from claudebench.server.metrics import prometheus  # noqa: PLC0415 - imports psutil on first use
 
-            return await prometheus.answer(app, {"http": self.http_connections, "stream": self._connections})
+            return await prometheus.answer(app, {"http": self.http_connections, "stream": self._streams})
         if path == "/openrpc.json":
             return await asyncio.to_thread(rest.document, app.api, request.headers)  # the first time takes 0.1 s of CPU
         if path in POST_PATHS or path.startswith(HOOKS_PREFIX) or _is_command(app, path):
@@ -273,7 +282,10 @@ class RequestRouter:
         return HttpResponse(200, encode_json({"server": name}), (http.JSON_HEADER, (SERVER_HEADER, name.encode())))
 
     def _answer_alive(self, request: HttpRequest) -> HttpResponse:
-        """Return the status. The user of the server also gets its data directory, in which clients find the token."""
+        """Return the status. The user of the server also gets its data directory, in which clients find the token.
+
+        That user also gets a proof that this server knows the token, which a client checks before it sends the token.
+        """
         if not self._access_control.is_own_user(request):
             return ALIVE
         folder = http.DATA_DIR_HEADER, quote(str(self._app.data_dir.path)).encode()

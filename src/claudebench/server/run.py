@@ -217,7 +217,7 @@ def _tune_gc() -> None:
 
 
 def _exit_after_timeout(code: int) -> None:
-    """End the process even if a function of an app does not return. Everything else has stopped by now."""
+    """Start a timer that forces the process to exit, in case a function of a user's app never returns."""
 
     def end() -> None:
         logging.getLogger("claudebench").warning("a function of an app did not return; exiting without it")
@@ -251,6 +251,10 @@ def _inherit_listener(settings: Settings) -> socket.socket | None:
 
 
 def _listen(settings: Settings) -> socket.socket:
+    """Return a socket that is bound to the configured address. Behind a proxy, it starts to listen only later.
+
+    If binding fails, the error explains that another server uses the data directory, or how to choose another address.
+    """
     family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -282,6 +286,7 @@ def _url(settings: Settings, listener: socket.socket) -> str:
 
 
 def _print_ready(app: App, url: str, *, json: bool) -> None:
+    """Print the line by which users and programs learn that the server is ready, and whether deliveries are paused."""
     facts: dict[str, Any] = {
         "url": url,
         "server": app.services.process,

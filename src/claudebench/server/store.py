@@ -43,13 +43,13 @@ SYNC_BEHIND_MAX_S = 2.5
 
 
 class ChildSpec(NamedTuple):
-    """A child of `up --processes`. `slot` begins at 1. `channel` and `counts` are open files."""
+    """What the main process of `up --processes` passes to a child."""
 
     name: str
-    slot: int
-    store_socket: str
-    channel: int
-    counts: int
+    slot: int  # the child's index among the processes; the main process has 0
+    store_socket: str  # the path of the embedded store's Unix socket
+    channel: int  # the file descriptor of the socket over which connections move
+    counts: int  # the file descriptor of the shared connection counters
 
 
 class ServerStore:
@@ -119,7 +119,11 @@ class ServerStore:
             raise SettingsError(". Also, ".join(f"{flaw}; {fix}" for flaw, fix in flaws.items()))
 
     async def start_witness(self, servers: Servers, closing: AsyncExitStack) -> Witness:
-        """Compare the store with what the servers of this directory have acknowledged, and keep doing so."""
+        """Start and return the witness, which detects that the store has lost acknowledged writes.
+
+        Each process saves what it has acknowledged in its own file in the data directory, one for each store. This also
+        sets `halts_file`, the path beside it at which the main process keeps a copy of the halts.
+        """
         is_embedded = not self._settings.redis_url
         is_synced = is_embedded and self._settings.durability == "always"
         suffix = "" if is_embedded else f"-{sha256(str(self.connection.address).encode()).hexdigest()[:12]}"
@@ -206,8 +210,12 @@ def read_tokens_again(data_dir: Path) -> ServerTokens:
 
 
 def _load_or_create_token(path: Path) -> str:
-    """Read the token, or create it with access for the owner only. Servers that start together get the same token."""
+    """Read the token, or create it with access for the owner only. Servers that start together get the same token.
+
+    The token is also added to the secrets that are masked in logs and events.
+    """
     if not path.exists():
+        # Write it under another name first. `link` publishes the complete file, unless another server was faster.
         fd, new_path = tempfile.mkstemp(prefix="token.", dir=path.parent)
         try:
             with os.fdopen(fd, "w") as file:

@@ -62,12 +62,14 @@ class AccessControl:
         self._tokens_read_s = monotonic()
         # Both dicts identify a connection by its `closed` future.
         # The last request with a credential on each connection, with its path and identity.
-        self._admitted: dict[asyncio.Future[None], tuple[HttpRequest, str, Identity]] = {}
+        self._connections_to_recheck: dict[asyncio.Future[None], tuple[HttpRequest, str, Identity]] = {}
         # Each connection's Authorization header, and the agent session that opened the connection ('' for none).
-        self._senders: WeakKeyDictionary[asyncio.Future[None], tuple[bytes, str]] = WeakKeyDictionary()
+        self._checked_senders: WeakKeyDictionary[asyncio.Future[None], tuple[bytes, str]] = WeakKeyDictionary()
 
     def check_headers(self, request: HttpRequest) -> None:
         """Give a request its `headers`, and behind a trusted proxy the address of its client.
+
+        Hosts and origins that are refused are recorded as security events.
 
         Raises:
             Refused: the request is malformed, or comes from a page of another site.
@@ -97,12 +99,16 @@ class AccessControl:
             raise
 
     async def check_sender(self, request: HttpRequest, path: str) -> None:
-        """Find out whether an agent has sent a user's token. The result is kept for the connection."""
+        """Find out whether an agent's process has sent a user's token, and store the result for the connection.
+
+        `find_identity` reads the result, and gives such a caller only an agent's rights. Call this first, and only for
+        a request with an Authorization header.
+        """
         closed = request.connection.closed
         header = request.headers[b"authorization"]
         if not self._app.ready:
             return
-        checked_header, _ = self._senders.get(closed, UNCHECKED)
+        checked_header, _ = self._checked_senders.get(closed, UNCHECKED)
         if checked_header == header:
             return
         self._policy.members = self._app.services[Members]
@@ -111,7 +117,7 @@ class AccessControl:
             identity = self._policy.authenticate(request.headers, path, request.peer_user, request.address)
             if identity.role in PERSON_ROLES:
                 session = await find_calling_session(request.protocol.transport, self._app.services[SessionDirectory])
-            self._senders[closed] = header, session
+            self._checked_senders[closed] = header, session
 
     def authenticate(self, request: HttpRequest, path: str) -> Identity:
         """Return the identity of the caller, or record that it has none.
@@ -128,6 +134,9 @@ class AccessControl:
     def find_identity(self, request: HttpRequest, path: str) -> Identity:
         """Return the identity of the caller. `path` does not contain the workspace.
 
+        A connection that has sent a token or a session cookie is also registered for `_close_revoked`, which checks the
+        credential again every second.
+
         Raises:
             Unauthorized: the caller needs a token.
         """
@@ -140,15 +149,17 @@ class AccessControl:
             # An agent that sends a user's token still has only an agent's rights. A browser session is exempt, because
             # an agent may have opened the browser for the user.
             if identity.role in PERSON_ROLES:
-                _, agent_session = self._senders.get(request.connection.closed, UNCHECKED)
+                _, agent_session = self._checked_senders.get(request.connection.closed, UNCHECKED)
                 if agent_session:
                     identity = replace(identity, role="agent", session=agent_session)
+        # A task token, which a worker gives to the program that it runs, is valid for commands only.
         if identity.task and (request.method != "POST" or path in (SESSION_PATH, MCP_PATH) or HOOKS_PREFIX in path):
             raise Unauthorized(f"this token is for commands about the task {identity.task} only")
         if has_credential:
-            if not self._admitted:
+            # A check is scheduled whenever this dict is not empty, so only the first entry schedules one.
+            if not self._connections_to_recheck:
                 asyncio.get_running_loop().call_later(CHECK_EVERY_S, self._close_revoked)
-            self._admitted[request.connection.closed] = request, path, identity
+            self._connections_to_recheck[request.connection.closed] = request, path, identity
         return identity
 
     def _find_session(self, request: HttpRequest) -> Identity | None:
@@ -163,10 +174,10 @@ class AccessControl:
     def _close_revoked(self) -> None:
         """Close each connection whose last request would no longer get the same rights.
 
-        `find_identity` adds the valid connections to `_admitted` again, and schedules the next check.
+        `find_identity` adds the valid connections to `_connections_to_recheck` again, and schedules the next check.
         """
-        admitted = self._admitted
-        self._admitted = {}
+        admitted = self._connections_to_recheck
+        self._connections_to_recheck = {}
         for closed, (request, path, before) in admitted.items():
             with suppress(Unauthorized):  # a second cookie can still be valid, but it has other rights
                 now = before if closed.done() else self.find_identity(request, path)
@@ -175,7 +186,11 @@ class AccessControl:
             request.protocol.abort()
 
     def _read_tokens(self) -> ServerTokens | None:
-        """Return the tokens in the data directory, where the user can replace them at any time."""
+        """Return the tokens in the data directory, where the user can replace them at any time.
+
+        The files are read at most once a second. If this server shares a hash of its tokens with other servers, that
+        hash is updated too.
+        """
         app = self._app
         if app.ready and monotonic() - self._tokens_read_s >= CHECK_EVERY_S:
             app.tokens = read_tokens_again(app.data_dir.path)
@@ -204,7 +219,10 @@ class AccessControl:
         return prove_token(tokens.operator, client_port, server_port)
 
     async def create_login_code(self, request: HttpRequest) -> HttpResponse:
-        """Return a code for `/login`. A session cannot create one, because it could then extend itself without end."""
+        """Return a one-time code with which a browser signs in at `/login`, and register the code in the store.
+
+        The request's cookie is ignored, because a browser session could otherwise extend itself without end.
+        """
         request.headers.pop(b"cookie", None)
         identity = self.authenticate(request, SESSION_PATH)
         if identity.session:
@@ -217,7 +235,7 @@ class AccessControl:
         return HttpResponse(200, encode_json({"loginCode": code, "publicUrl": self._public_url()}))
 
     async def log_in(self, request: HttpRequest) -> HttpResponse:
-        """Return the page that starts a browser session, or the reason why the code does not."""
+        """Use up a login code, and return the page that starts a browser session. An invalid code gets a 401 page."""
         code = dict(parse_qsl(request.query.decode("latin-1"))).get("code")
         if not code:
             return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
@@ -239,6 +257,7 @@ class AccessControl:
         return HttpResponse(200, b"{}", ((b"set-cookie", f"{cookie_name(headers)}=; Path=/; Max-Age=0".encode()),))
 
     def record_denied(self, error: ClaudeBenchError, kind: str, request: HttpRequest) -> None:
+        """Record a refused request as a security event. `kind` is what was wrong: `host`, `origin` or `token`."""
         if self._app.security_events:
             self._app.security_events.record_denied_request(error, kind, request.address, request.path)
 

@@ -31,7 +31,10 @@ def login_page(cookie_name: str, session: BrowserSession, *, is_https: bool) -> 
 
 
 def refused_page(headers: dict[bytes, bytes], message: str = "Sign in to open this page.") -> HttpResponse:
-    """Return the page for a browser without access. `claudebench open` does not find the browser of another machine."""
+    """Return the 401 page, which shows the command for signing in.
+
+    `claudebench open` cannot start a browser on another machine, so such a browser gets a command that prints the link.
+    """
     from claudebench.server.dashboard.rendering import render_plain  # noqa: PLC0415 - imports Jinja2 on first use
 
     host = headers[b"host"].decode("latin-1")

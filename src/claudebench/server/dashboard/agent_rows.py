@@ -87,6 +87,7 @@ class AgentRow:
 
     @property
     def is_silent(self) -> bool:
+        """Whether it should be working but has sent no hook for minutes, and is not waiting for the user."""
         return self.session.silent and not self.question and not self.asks
 
     @property
@@ -127,6 +128,7 @@ class AgentRow:
 
     @property
     def _status(self) -> AgentStatus:
+        """The icon and the words for the agent's state. If several states apply, the first one below is shown."""
         session = self.session
         verb = next((prefix for prefix in VERBS if session.activity.startswith(f"{prefix} ")), "")
         if session.state == "ended":

@@ -75,7 +75,11 @@ class Attention:
 
     @property
     def deadlocked(self) -> list[tuple[SessionInfo, str]]:
-        """For each cycle of agents that wait for each other's files: the one that has to give way, and all names."""
+        """One entry for each cycle of agents that wait for each other's files.
+
+        An entry has the session that must release its files, and the names of all agents in the cycle. Only that
+        session has `deadlock` set, so no cycle appears twice.
+        """
         sessions = (agent.session for agent in self.own_agents if agent.session.deadlock)
         return [(session, join_names(sorted(file.holder for file in session.deadlock or ()))) for session in sessions]
 
@@ -92,6 +96,7 @@ class Attention:
         return [*self._describe_waiting(), *self._describe_failures()]
 
     def _describe_waiting(self) -> Iterator[AttentionItem]:
+        """Yield the items that wait for the user's decision, such as lost data, halts, questions and deadlocks."""
         if self.problems.loss:
             yield AttentionItem("", "loss", self.problems.loss)
         for work in self.problems.destroyed:
@@ -112,11 +117,12 @@ class Attention:
             workspace = agent.session.workspace
             name = agent.session.instance_id
             yield AttentionItem(workspace, f"asks-{workspace}-{name}", f"{name} asks: {agent.asks}")
-        for session, names in self.deadlocked:
+        for session, names in self.deadlocked:  # one entry for each cycle
             id_ = f"deadlock-{session.workspace}-{session.instance_id}"
             yield AttentionItem(session.workspace, id_, f"{names} wait for each other's files")
 
     def _describe_failures(self) -> Iterator[AttentionItem]:
+        """Yield an item for each open circuit, paused worker, failed task, silent agent and failing subscriber."""
         for circuit in self.problems.circuits:
             id_ = f"circuit-{circuit.workspace}-{circuit.circuit}"
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")
@@ -133,7 +139,10 @@ class Attention:
 
 
 async def read_attention(page: PageRequest) -> Attention:
-    """Return what needs the user in the workspaces of the page."""
+    """Return what needs the user in the workspaces of the page.
+
+    On a shared server, other members' tasks, pauses and halts are left out.
+    """
     halted, budgets, problems, (agents, questions) = await asyncio.gather(
         page.read("agent.list_halts"),
         page.read("budget.get"),
@@ -148,7 +157,7 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
-    if not page.identity.may_change(""):
+    if not page.identity.may_change(""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []
         problems.destroyed = []

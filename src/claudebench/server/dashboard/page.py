@@ -87,6 +87,7 @@ class PageRequest:
 
     @property
     def is_signed_in(self) -> bool:
+        """Whether the browser has signed in. Without that, a local browser has only an agent's role."""
         return self.role != "agent"
 
     def may(self, command: str, member: str | None = None) -> bool:

@@ -86,6 +86,7 @@ class UpdateFeed:
             connections.remove(stream)
 
     def _add(self, stream: UpdateStream) -> None:
+        """Register a stream. The first one starts the polling; a later one gets the values that it has missed."""
         self._streams.add(stream)
         if not self._watcher or self._watcher.done():
             self._last_sent = {}
@@ -120,6 +121,7 @@ class UpdateFeed:
             await asyncio.sleep(CHECK_EVERY_S)
 
     async def _watch_attention(self) -> None:
+        """Poll what needs the user's attention, and send the list whenever it changes."""
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
                 attention = await read_attention(PageRequest(self._app, "", self._reader, "/"))
@@ -128,6 +130,7 @@ class UpdateFeed:
             await asyncio.sleep(ATTENTION_EVERY_S)
 
     async def _read_written(self) -> dict[str, int]:
+        """Return the number of events ever written to each recently changed workspace that the reader may see."""
         names = await self._app.services[Workspaces].recently_changed(self._reader)
         log = self._app.services[EventLog]
         positions = await asyncio.gather(*(log.position(name) for name in names))

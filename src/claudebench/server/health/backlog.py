@@ -88,7 +88,11 @@ class BacklogMonitor:
         await housekeep(self._next_round, self._measure, sleep)
 
     def _next_round(self) -> Iterator[str]:
-        """Yield the workspaces that have changed. Now and then, yield all with unfinished work, because it ages."""
+        """Yield the workspaces that have changed. Now and then, yield all with unfinished work, because it ages.
+
+        The caller must finish `_measure` for each workspace before it resumes this generator. The code after the last
+        `yield` records the round as complete if none of these measurements has failed.
+        """
         began_s = monotonic()
         wanted = self.workspaces.active_since(self.read_at_s)
         is_full_round = self.workspaces.is_loaded and began_s >= self._next_full_round_s
@@ -104,6 +108,7 @@ class BacklogMonitor:
             self._next_full_round_s = began_s + AGES_EVERY_S
 
     async def _measure(self, workspace: str) -> None:
+        """Read a workspace's unfinished work into `measured`, and mark the workspace as done for this round."""
         (tasks, queues), sessions, groups = await asyncio.gather(
             self.tasks.measure(workspace, self.given_ms()),
             self.sessions.count(workspace),

@@ -93,6 +93,8 @@ def _slowest_served(app: ViewOwner, *, webhooks: bool) -> SlowGroup:
 
 
 def _consumer_view(name: str, content: str, bound_s: float, *, webhooks: bool) -> DerivedView:
+    """Return the view whose lag is the lag of the slowest webhook, or of the slowest app subscriber."""
+
     def advise(app: ViewOwner) -> str:
         group = _slowest_served(app, webhooks=webhooks)
         return f"To see why, run `claudebench event lag --workspace {group.workspace} --group {group.name}`."
@@ -101,6 +103,7 @@ def _consumer_view(name: str, content: str, bound_s: float, *, webhooks: bool) -
 
 
 def _circuits_lag_s(app: ViewOwner) -> float:
+    """Return the longest time for which a workspace's local copy of its circuit states has been outdated."""
     copies = (active.strategy.circuits for active in app.services[ResilienceService].workspaces.values())
     outdated_s = [copy.outdated_since_s for copy in copies if copy.outdated_since_s]
     return monotonic() - min(outdated_s) if outdated_s else 0.0

@@ -17,8 +17,8 @@ from claudebench.settings import FIELDS, INTERNAL_NAMES, PREFIX, Settings
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-WITHIN_S = 60.0  # the time limit of `claudebench doctor`
-PATIENCE_S = 3.0  # how long a caller waits for a new report
+DOCTOR_TIMEOUT_S = 60.0  # the time limit of `claudebench doctor`
+REPORT_WAIT_S = 3.0  # how long a caller waits for a new report
 MIN_AGE_MS = 5_000  # a younger report is always reused
 
 
@@ -44,7 +44,7 @@ class InstallationChecks:
 
     def __init__(self, settings: Settings) -> None:
         self._environment = {**os.environ, **_variables(settings)}
-        self._run: asyncio.Task[None] | None = None
+        self._update_task: asyncio.Task[None] | None = None
         self._report = InstallationReport([])
 
     async def check(self, max_age_ms: int) -> InstallationReport:
@@ -53,10 +53,10 @@ class InstallationChecks:
         If it is older than `max_age_ms` and 5 s, the checks run again. The call waits for them for at most 3 s.
         """
         is_old = time() * 1000 - self._report.checked_ms > max(max_age_ms, MIN_AGE_MS)
-        if is_old and (not self._run or self._run.done()):
-            self._run = asyncio.create_task(self._update(), name="installation checks")
-        if self._run:
-            await asyncio.wait([self._run], timeout=PATIENCE_S)
+        if is_old and (not self._update_task or self._update_task.done()):
+            self._update_task = asyncio.create_task(self._update(), name="installation checks")
+        if self._update_task:
+            await asyncio.wait([self._update_task], timeout=REPORT_WAIT_S)
         return self._report
 
     async def _update(self) -> None:
@@ -67,7 +67,7 @@ class InstallationChecks:
         )
         try:
             with suppress(TimeoutError, msgspec.DecodeError):
-                output, _ = await asyncio.wait_for(process.communicate(), WITHIN_S)
+                output, _ = await asyncio.wait_for(process.communicate(), DOCTOR_TIMEOUT_S)
                 report = msgspec.json.decode(output, type=InstallationReport)
                 self._report = InstallationReport(report.checks, int(time() * 1000))
         finally:

@@ -1,4 +1,7 @@
-"""Twice a second, checks the schema version and memory of the store, and continues the work of dead processes."""
+"""Checks the store's schema version and memory, and continues the work of dead processes.
+
+Both run twice a second while the store is being written to, and less often while the server is idle.
+"""
 
 from __future__ import annotations
 
@@ -48,13 +51,13 @@ class Maintenance:
     losses: OpenLosses
     given_ms: Callable[[], str]
     newer_schema_version: int = 0
-    rotation: Rotation = field(init=False)
+    rotation: Rotation = field(init=False)  # returns the workspaces to sweep next: all active ones, and a few idle ones
 
     def __post_init__(self) -> None:
         self.rotation = Rotation(self.workspaces)
 
     async def run(self) -> None:
-        """Run until a newer server upgrades the store."""
+        """Keep sweeping the workspaces and looking for lost changes, until a newer server upgrades the store."""
         while not self.newer_schema_version:
             with suppress(ClaudeBenchError):
                 await self._check_schema_version()
@@ -75,7 +78,11 @@ class Maintenance:
             )
 
     async def _sweep(self, workspace: str) -> None:
-        """Run a workspace's sweep script, and act on what it reports. Migrate a workspace that has an old format."""
+        """Run a workspace's sweep script, and act on what it reports. Migrate a workspace that has an old format.
+
+        The script releases the tasks of dead instances and applies deadlines. Its reply shows whether the workspace is
+        idle, has a batch that waits for a server, needs a scheduler, or has lost changes.
+        """
         try:
             result = await self.instances.sweep(Origin(workspace, given_ms=self.given_ms()), may_postpone=True)
             if result.is_idle:
@@ -94,6 +101,7 @@ class Maintenance:
             await migrate_workspace(self.connection, workspace)
 
     def _update_key_limit(self, workspace: str, *, is_reached: bool) -> None:
+        """Record for the health report whether a workspace has too many idempotency keys. Warn when that begins."""
         workspaces = self.metrics.workspaces_with_too_many_keys
         if not is_reached:
             workspaces.discard(workspace)

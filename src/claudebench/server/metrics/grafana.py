@@ -269,6 +269,7 @@ def _grid_position(x: int, y: int, width: int, height: int) -> Json:
 
 
 def _panel(panel: Panel, place: Json) -> Json:
+    """Return a panel in Grafana's JSON model. `place` is its position and size in the grid."""
     colours = (("green", None), ("yellow", panel.yellow), ("red", panel.red))
     steps = [{"color": colour, "value": value} for colour, value in colours if colour == "green" or value is not None]
     return {
@@ -300,7 +301,10 @@ def _panel(panel: Panel, place: Json) -> Json:
 
 
 def _describe(panel: Panel) -> str:
-    """Return the help texts of the metrics in a panel. Histogram help texts describe durations, not rates."""
+    """Return the help texts of the metrics in a panel.
+
+    A histogram's `_count` series gets none: the panel shows a rate, and the help text describes a duration.
+    """
     names = (name.removesuffix("_bucket") for query in panel.queries.values() for name, _ in _METRIC.findall(query))
     return ". ".join(HELP_TEXTS[name] for name in dict.fromkeys(names) if name in HELP_TEXTS)
 

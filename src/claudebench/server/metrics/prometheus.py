@@ -117,8 +117,8 @@ class ProcessSamples:
         self._app = app
         self._servers = app.services[Servers]
         self._reading = asyncio.Lock()
-        self._last = dict[str, bytes]()
-        self._ended = MetricSamples()
+        self._packed_by_child = dict[str, bytes]()  # each running child's latest values, as MessagePack
+        self._ended_children_totals = MetricSamples()
         self._servers.handle(TOPIC, self._answer)
 
     async def add_to(self, samples: MetricSamples) -> None:
@@ -126,11 +126,13 @@ class ProcessSamples:
         async with self._reading:  # an earlier reply must not replace a later one
             with suppress(ClaudeBenchError, TimeoutError):
                 request = self._servers.request(TOPIC, b"", PROCESSES_WITHIN_S, self._servers.name)
-                self._last |= (await asyncio.wait_for(request, 2 * PROCESSES_WITHIN_S)).received
-            for name in self._last.keys() - self._servers.children:
-                self._ended.merge(msgspec.msgpack.decode(self._last.pop(name)), with_gauges=False)
-        samples.merge(self._ended.values)
-        for packed_values in self._last.values():
+                self._packed_by_child |= (await asyncio.wait_for(request, 2 * PROCESSES_WITHIN_S)).received
+            for name in self._packed_by_child.keys() - self._servers.children:
+                self._ended_children_totals.merge(
+                    msgspec.msgpack.decode(self._packed_by_child.pop(name)), with_gauges=False
+                )
+        samples.merge(self._ended_children_totals.values)
+        for packed_values in self._packed_by_child.values():
             samples.merge(msgspec.msgpack.decode(packed_values))
 
     async def _answer(self, _: bytes) -> bytes:
@@ -140,6 +142,7 @@ class ProcessSamples:
 
 
 def _labels(metric: Metric, values: Sequence[str]) -> str:
+    """Return the label part of a series, such as `{status="failed"}`, or '' for a metric without labels."""
     if len(metric.labels) != len(values):
         raise ValueError(f"{metric.name} has the labels {metric.labels}, but the values are {values}")
     pairs = [f'{name}="{_escape(value)}"' for name, value in zip(metric.labels, values, strict=True)]
@@ -161,6 +164,7 @@ async def answer(app: App, connections: ConnectionsByKind) -> HttpResponse:
 
 
 def _measure(app: App, connections: ConnectionsByKind) -> MetricSamples:
+    """Return this process's metrics from memory. Values about the store are left out while they are unknown."""
     samples = MetricSamples()
     if app.services.connection.is_up and app.backlog.is_complete:
         _add_tasks(samples, app)
@@ -228,6 +232,7 @@ async def _add_usage(samples: MetricSamples, store: UsageStore) -> None:
 
 
 def _add_groups(samples: MetricSamples, app: App) -> None:
+    """Add the dead letters, gaps and lag of the consumer groups, and whether delivery is paused."""
     groups = [group for backlog in app.backlog.measured.values() for group in backlog.groups]
     for workspace, events in app.backlog.largest(lambda backlog: backlog.dead_events):
         samples.add(catalogue.EVENT_DEAD_LETTERS, events, workspace)
@@ -248,6 +253,7 @@ def _add_store(samples: MetricSamples, app: App) -> None:
 
 
 def _add_commands(samples: MetricSamples, app: App) -> None:
+    """Add the metrics of calls: each used command's latency and errors, denials, hook results and waiting claims."""
     for bound in app.services[MetricsCollector].bound_commands():
         instrument = bound.instrument
         if not instrument.latency.count:
@@ -333,6 +339,7 @@ def _add_store_connection(samples: MetricSamples, app: App) -> None:
     connection = app.services.connection
     samples.add(catalogue.STORE_UP, int(connection.is_up))
     samples.add(catalogue.STORE_CALLS_WAITING, connection.waiting_calls)
+    # `generation` counts the connections, including the first.
     samples.add(catalogue.STORE_RECONNECTS, max(connection.generation - 1, 0))
     for script in connection.scripts:
         samples.add_histogram(catalogue.SCRIPT_DURATION, script.latency, script.title)

@@ -76,7 +76,10 @@ class CallerAccess(msgspec.Struct, frozen=True):
     connection: ClientConnection | None = None
 
     async def find_session(self, clues: SessionClues, *, is_late: bool = False) -> Session:
-        """Return the session of the caller; see `SessionDirectory.find`."""
+        """Return the caller's agent session, found by clues such as its session id, process ids and directory.
+
+        `is_late` marks an event that can arrive after its session has ended.
+        """
         is_remote_or_shared = self.identity.address or self.identity.machine
         could_name_member = "/" in clues.session_id or "/" in clues.tool_use_id
         if is_remote_or_shared or could_name_member:
@@ -123,10 +126,11 @@ class AccessPolicy:
         advertised = urlsplit(settings.advertise or "").hostname or ""
         allowed = settings.allowed_hosts.lower().replace(",", " ").split()
         self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
-        self._token = settings.token or ""
-        self._tokens = tokens
+        # The `token` setting; if it is set, local callers need a token too.
+        self._configured_token = settings.token or ""
+        self._read_tokens = tokens
         self._task_tokens = task_tokens
-        self._user = os.geteuid()
+        self._own_user_id = os.geteuid()
 
     def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:
         """Return the headers by name.
@@ -166,15 +170,15 @@ class AccessPolicy:
         Raises:
             Unauthorized: the token is wrong, or missing although the server needs one.
         """
-        reason = _why_untrusted(headers, peer_user, self._user)
-        machine = self.members.own_machine if self.members else ""
+        reason = _why_untrusted(headers, peer_user, self._own_user_id)
+        machine = self.members.own_machine if self.members else ""  # this machine's name on a shared server, else ''
         if reason:
             owner_agent = Identity(machine="unnamed" if machine else "", address=address)
         else:
             owner_agent = Identity(machine=machine)
         if header := headers.get(b"authorization", b"").decode("latin-1"):
             return self._check_token(header, path, owner_agent, address)
-        if self._token:
+        if self._configured_token:
             reason = "this server needs a token"
         if reason:
             source = self._describe_token_source(path)
@@ -187,14 +191,14 @@ class AccessPolicy:
         """Return where a caller gets the token for a path, for an error message."""
         if self.members and self.members.by_name:
             return "from claudebench member add"
-        if self._token:
+        if self._configured_token:
             return f"the value of {PREFIX}TOKEN"
         file = "hook-token" if _accepts_hook_token(path) else "token"
         return f"in the file {file} of its data directory"
 
     def is_own_user(self, headers: dict[bytes, bytes], peer_user: int | None) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
-        return not _why_untrusted(headers, peer_user, self._user)
+        return not _why_untrusted(headers, peer_user, self._own_user_id)
 
     def _check_token(self, header: str, path: str, owner_agent: Identity, address: str) -> Identity:
         """Return the identity that an Authorization header grants, or raise Unauthorized.
@@ -202,7 +206,7 @@ class AccessPolicy:
         `owner_agent` is the identity that the caller has as an agent of the server's owner.
         """
         scheme, _, token = header.partition(" ")
-        tokens = self._tokens()
+        tokens = self._read_tokens()
         if scheme.lower() == "bearer" and tokens:
             if member_token := parse_token(token):
                 identity = self.members.identify(member_token, address) if self.members else None
@@ -217,7 +221,7 @@ class AccessPolicy:
                 return msgspec.structs.replace(identity, address=address)
             if _is_equal(token, tokens.operator):
                 return msgspec.structs.replace(owner_agent, role="operator")
-            if self._token and _is_equal(token, self._token):
+            if self._configured_token and _is_equal(token, self._configured_token):
                 return owner_agent
             if _is_equal(token, tokens.hook):
                 if _accepts_hook_token(path):

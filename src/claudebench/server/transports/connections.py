@@ -49,25 +49,25 @@ class HttpConnections:
         self._busy: set[HttpConnection] = set()
         self._waiting: Counter[asyncio.Future[None]] = Counter()  # the waiting calls of each connection
         self._slot = 0  # this process's index in the two counters below
-        self._requests: MutableSequence[int] = [0]  # by process: the busy connections that do not wait
-        self._waits: MutableSequence[int] = [0]  # by process: the connections that wait
+        self._busy_by_process: MutableSequence[int] = [0]  # by process: the busy connections that do not wait
+        self._waiting_by_process: MutableSequence[int] = [0]  # by process: the connections that wait
 
     def share(self, file: int, slot: int, processes: int) -> None:
         """Count busy and waiting connections together with the other processes of the server, in a common file."""
         counts = cast("MutableSequence[int]", memoryview(mmap.mmap(file, 0)).cast("q"))
         self._slot = slot
-        self._requests = counts[:processes]
-        self._waits = counts[processes:]
+        self._busy_by_process = counts[:processes]
+        self._waiting_by_process = counts[processes:]
 
     def forget(self, slot: int) -> None:
         """Stop counting the connections of a process that has ended."""
-        self._requests[slot] = 0
-        self._waits[slot] = 0
+        self._busy_by_process[slot] = 0
+        self._waiting_by_process[slot] = 0
 
     @property
     def used_share(self) -> float:
         """The share of the limit that is busy."""
-        return max(sum(self._requests), 0) / self._limit
+        return max(sum(self._busy_by_process), 0) / self._limit
 
     def add(self, connection: HttpConnection) -> None:
         """Add a new connection, which is idle. It is closed at once if the limit is reached and no other is idle."""
@@ -90,7 +90,7 @@ class HttpConnections:
         elif not busy and connection in self._busy:
             self._busy.remove(connection)
             self._idle[connection] = None
-        self._requests[self._slot] = len(self._busy) - len(self._waiting)
+        self._busy_by_process[self._slot] = len(self._busy) - len(self._waiting)
 
     def remove(self, connection: HttpConnection) -> None:
         self.set_busy(connection, busy=False)
@@ -98,7 +98,7 @@ class HttpConnections:
 
     def check_limit(self) -> None:
         """Raise Unavailable if only hooks may use the remaining connections."""
-        if sum(self._requests) > self._limit:
+        if sum(self._busy_by_process) > self._limit:
             raise Unavailable(
                 f"the server is handling {self._limit} requests (max_connections); try again",
                 retryAfterMs=RETRY_AFTER_MS,
@@ -112,25 +112,26 @@ class HttpConnections:
         Raises:
             Unavailable: as many connections wait as the limit allows.
         """
-        if closed not in self._waiting and sum(self._waits) >= self._limit:
+        if closed not in self._waiting and sum(self._waiting_by_process) >= self._limit:
             raise Unavailable(
                 f"{self._limit} calls wait for tasks (max_connections); try again",
                 retryAfterMs=RETRY_AFTER_MS,
                 reason="waiting",
             )
         self._waiting[closed] += 1
-        self._count_waits()
+        self._publish_counts()
         try:
             yield
         finally:
             self._waiting[closed] -= 1
             if not self._waiting[closed]:
                 del self._waiting[closed]
-            self._count_waits()
+            self._publish_counts()
 
-    def _count_waits(self) -> None:
-        self._requests[self._slot] = len(self._busy) - len(self._waiting)
-        self._waits[self._slot] = len(self._waiting)
+    def _publish_counts(self) -> None:
+        """Write this process's numbers of busy and waiting connections to the counters that all processes read."""
+        self._busy_by_process[self._slot] = len(self._busy) - len(self._waiting)
+        self._waiting_by_process[self._slot] = len(self._waiting)
 
 
 class StreamConnection(Protocol):

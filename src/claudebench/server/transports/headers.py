@@ -72,7 +72,11 @@ def read_wait_s(headers: Mapping[bytes, bytes]) -> int:
 async def find_caller(
     access: CallerAccess, command: str, metadata: Metadata, transport: str, headers: Mapping[bytes, bytes]
 ) -> Caller:
-    """Return the caller of a command. Only the commands of agent sessions look for the session."""
+    """Return the caller of a command. Only the commands of agent sessions look for the session.
+
+    A `session.*` command runs in the session's workspace, under the session's name. A command that only stores its
+    author's name stays in the requested workspace, and gets the name only if the session is in that workspace too.
+    """
     workspace = access.workspace
     stores_name = command in NAMING_COMMANDS
     if (stores_name or command.startswith(SESSION_COMMANDS)) and not metadata.instance_id:

@@ -91,6 +91,7 @@ async def answer(
 
 
 def _error_answer(adapter: Adapter, event: Any, error: ClaudeBenchError) -> Json:
+    """Log an error, and return the reply: a denial if the agent waits for a decision, otherwise an empty one."""
     _warn("hook event failed", error=error.message, code=error.code)
     if adapter.awaits_decision(event):
         return adapter.refusal(event, f"ClaudeBench could not check this: {error.message}")
@@ -111,7 +112,10 @@ def _parse_event(body: bytes) -> Json:
 async def _decide(
     adapter: Adapter, event: Json, sender: HookSender, headers: Mapping[bytes, bytes], access: CallerAccess
 ) -> Json:
-    """Translate a hook event into a command, run it for the agent's session, and return the agent's native reply."""
+    """Translate a hook event into a command, run it for the agent's session, and return the agent's native reply.
+
+    The event also updates what the session is shown to be doing, and starts the counting of the session's tokens.
+    """
     if adapter.awaits_decision(event) and not isinstance(event.get("hook_event_name"), str):
         raise InvalidParams("the event has no hook_event_name")
     call = adapter.read(event, sender)
@@ -130,7 +134,7 @@ async def _decide(
         session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
     caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
-    counted = access.usage.note(event, call, caller)
+    counted = access.usage.note(event, call, caller)  # the session whose tokens need counting, or None
     try:
         if call.params.get("event") == USAGE_EVENT:
             return {}

@@ -76,18 +76,18 @@ class HttpRequest(msgspec.Struct):
     unread: bytearray = bytearray()
     is_complete: bool = False
     failure: str = ""
-    arrival: asyncio.Future[None] | None = None
+    body_waiter: asyncio.Future[None] | None = None  # the future on which the handler waits for more of the body
 
-    def wake(self) -> None:
+    def wake_body_reader(self) -> None:
         """End the wait for more of the body."""
-        if self.arrival and not self.arrival.done():
-            self.arrival.set_result(None)
+        if self.body_waiter and not self.body_waiter.done():
+            self.body_waiter.set_result(None)
 
     def fail(self, reason: str) -> None:
         """Record why the rest of the body will never arrive, and wake its reader. The first reason is kept."""
         if not self.is_complete:
             self.failure = self.failure or reason
-            self.wake()
+            self.wake_body_reader()
 
 
 class HttpResponse(msgspec.Struct, frozen=True):
@@ -138,8 +138,8 @@ class BodyReader:
 
     def __init__(self, within_s: float) -> None:
         self._within_s = within_s
-        self._buffered_bytes = 0
-        self._turns = asyncio.Lock()
+        self._buffered_bytes = 0  # the total size of the bodies that are being read
+        self._large_body_lock = asyncio.Lock()
 
     async def read(self, request: HttpRequest) -> bytes:
         """Return the body of a request.
@@ -158,11 +158,12 @@ class BodyReader:
         except TimeoutError:
             raise Refused(408, f"the body did not arrive within {self._within_s:g} s; send it again") from None
         if len(body) > LARGE_BODY_BYTES:  # decoding blocks the event loop, so other requests run between two large ones
-            async with self._turns:
+            async with self._large_body_lock:
                 await asyncio.sleep(0)
         return body
 
     async def _read_parts(self, request: HttpRequest) -> bytes:
+        """Collect a body as it arrives. Until it is complete, its bytes count towards the limit for all bodies."""
         body = bytearray()
         send_continue = request.headers.get(b"expect", b"").lower() == b"100-continue"
         try:
@@ -232,6 +233,7 @@ def problem_response(error: ClaudeBenchError) -> HttpResponse:
 
 
 def _problem_headers(error: ClaudeBenchError, status: int) -> Iterator[Header]:
+    """Yield the headers of an error response: its content type, and those that help the client to try again."""
     yield PROBLEM_HEADER
     if isinstance(error, Refused):
         yield CLOSE_HEADER

@@ -67,7 +67,7 @@ class HttpServer:
             "linger": LINGER_S,
         }
         self.tasks: set[asyncio.Task[None]] = set()
-        self.protocols: dict[asyncio.Future[None], HttpProtocol] = {}  # by the future of their end
+        self.protocols: dict[asyncio.Future[None], HttpProtocol] = {}  # the open connections, by their `closed` future
         self.stopping = asyncio.Event()
         self.create_protocol: Callable[..., HttpProtocol] = partial(HttpProtocol, self)
 
@@ -100,16 +100,18 @@ class HttpProtocol(asyncio.Protocol):
     def __init__(self, server: HttpServer) -> None:
         self._server = server
         self._loop = asyncio.get_running_loop()
-        self._parser: httptools.HttpRequestParser | None = self._create_parser()  # None if input is discarded
+        # None once no more requests are accepted.
+        self._parser: httptools.HttpRequestParser | None = self._create_parser()
         self._requests: deque[HttpRequest] = deque()  # without a response; only the last can be incomplete
-        self._task: asyncio.Task[None] | None = None  # handles the first request
+        self._handler_task: asyncio.Task[None] | None = None  # handles the first request
+        # The URL and headers of the request whose head (request line and headers) is being parsed.
         self._url = b""
         self._headers: list[Header] = []
-        self._in_head = True
+        self._in_head = True  # the parser is within a head, or waits for the first one
         self._is_upgrade = False
         self._pending_bytes = 0  # received since the last head or part of a body
-        self._is_full = False  # the write buffer is full, because the client does not read
-        self._is_paused = False  # the socket is not read
+        self._is_write_buffer_full = False  # true while the client does not read its responses
+        self._is_reading_paused = False  # the socket is not read
         self._phase: Phase = "busy"
         self._deadline_s = 0.0  # when the current phase times out
         self._timer_s = 0.0  # when the timer fires, which can be before the deadline
@@ -118,6 +120,7 @@ class HttpProtocol(asyncio.Protocol):
     # -- The transport calls these
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Identify the client, count the connection towards the limit, and start the timeout for its first request."""
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         self._address = str(peer[0]) if peer else "-"
@@ -138,6 +141,7 @@ class HttpProtocol(asyncio.Protocol):
         self._connection.closed.set_result(None)
 
     def data_received(self, data: bytes) -> None:
+        """Parse input into requests. Once the parser has stopped, discard input, up to `LINGER_BYTES_MAX`."""
         self._pending_bytes += len(data)
         if self._parser is None:
             if self._pending_bytes > LINGER_BYTES_MAX:
@@ -158,10 +162,10 @@ class HttpProtocol(asyncio.Protocol):
         self._advance()
 
     def pause_writing(self) -> None:
-        self._is_full = True
+        self._is_write_buffer_full = True
 
     def resume_writing(self) -> None:
-        self._is_full = False
+        self._is_write_buffer_full = False
         self._advance()
 
     # -- The parser calls these. An exception stops it.
@@ -177,6 +181,7 @@ class HttpProtocol(asyncio.Protocol):
             self._headers.append((name.lower(), value))
 
     def on_headers_complete(self) -> None:
+        """Queue the request whose head is complete. An upgrade is skipped, because `_parse_upgrade` parses it again."""
         parser = self._parser
         if parser is None or parser.should_upgrade():
             return
@@ -215,13 +220,15 @@ class HttpProtocol(asyncio.Protocol):
     # -- Requests, streams and the server call these
 
     async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
+        """Wait until more of the body arrives or the request fails. `send_continue` first sends `100 Continue`."""
         if send_continue:
             self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        self._advance()
-        request.arrival = self._loop.create_future()
-        await request.arrival
+        self._advance()  # resumes reading, now that the caller has taken the buffered part
+        request.body_waiter = self._loop.create_future()
+        await request.body_waiter
 
     def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
+        """Give the socket to a WebSocket or event stream. The HTTP timeouts and limits then no longer apply."""
         if not self._connection.closed.done():
             self._leave()
             self.transport.set_protocol(stream)
@@ -258,42 +265,49 @@ class HttpProtocol(asyncio.Protocol):
         self._parser.feed_data(b"\r\n".join((*lines, b"connection: close", b"", rest)))
 
     def _refuse(self, message: str) -> None:
-        """Stop parsing. The requests before the invalid one still get their responses."""
+        """Stop parsing, and queue a 400 response. The requests before the invalid one still get their responses."""
         _warn("invalid HTTP request", reason=message)
         self._parser = None
         if not self._requests or self._requests[-1].is_complete:
+            # The invalid request has no complete head, so an empty request takes its place.
             self._requests.append(HttpRequest(self, self._connection))
         self._requests[-1].fail(message)
 
     def _advance(self) -> None:
-        """Start the next request, and set whether the socket is read and how long the client may take."""
+        """Update the connection after any change, such as new input or a finished response.
+
+        This starts the handler of the oldest unanswered request, or wakes it if it waits for more of the body. It then
+        sets the phase, which determines the client's timeout, and pauses or resumes reading from the socket.
+        """
         requests = self._requests
-        if self.transport.is_closing() or not (self._parser or requests):
+        is_finished = self._parser is None and not requests  # no more requests are accepted, and all are answered
+        if self.transport.is_closing() or is_finished:
             return
         phase: Phase
-        has_unread_response = self._is_full and not self._task
+        # No handler starts until the client has read the previous response.
+        has_unread_response = self._is_write_buffer_full and not self._handler_task
         if not requests or has_unread_response:
             awaits_head = self._in_head or self._pending_bytes
-            phase = "head" if awaits_head and not self._is_full else "idle"
+            phase = "head" if awaits_head and not self._is_write_buffer_full else "idle"
         else:
             request = requests[0]
             phase = "busy" if request.is_complete else "body"
-            if not self._task:
-                self._task = self._loop.create_task(self._respond(request), context=Context())
-                self._server.tasks.add(self._task)
-            elif request.arrival:
-                request.wake()
+            if not self._handler_task:
+                self._handler_task = self._loop.create_task(self._respond(request), context=Context())
+                self._server.tasks.add(self._handler_task)
+            elif request.body_waiter:
+                request.wake_body_reader()
         if phase != self._phase:
-            self._enter(phase)
+            self._enter_phase(phase)
         # Stop reading while a pipelined request waits, or while the handler has not taken enough of the body.
         must_pause = len(requests) > 1
         if requests and phase != "busy":
             must_pause = must_pause or len(requests[0].unread) > UNREAD_BYTES_MAX
         if must_pause:  # also if it is paused: uvloop ignores a pause within `connection_made`
-            self._is_paused = True
+            self._is_reading_paused = True
             self.transport.pause_reading()
-        elif self._is_paused:
-            self._is_paused = False
+        elif self._is_reading_paused:
+            self._is_reading_paused = False
             self.transport.resume_reading()
 
     async def _respond(self, request: HttpRequest) -> None:
@@ -309,8 +323,8 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
             raise
         finally:
-            self._server.tasks.discard(self._task)
-            self._task = None
+            self._server.tasks.discard(self._handler_task)
+            self._handler_task = None
         if response is None:
             return
         if not self._requests or self.transport.is_closing():  # the client is gone, or a stream has failed
@@ -331,7 +345,7 @@ class HttpProtocol(asyncio.Protocol):
         self._pending_bytes = 0
         self._requests.clear()
         if not self.transport.is_closing():
-            self._enter("idle" if self.transport.get_write_buffer_size() else "linger")
+            self._enter_phase("idle" if self.transport.get_write_buffer_size() else "linger")
             self.transport.write_eof()
             self.transport.resume_reading()
 
@@ -344,8 +358,12 @@ class HttpProtocol(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
 
-    def _enter(self, phase: Phase) -> None:
-        """Begin a phase. The timer is not moved for each request; it is set again if it finds a later deadline."""
+    def _enter_phase(self, phase: Phase) -> None:
+        """Begin a phase: set its deadline, and count the connection as busy or idle. `busy` has no deadline.
+
+        Resetting the timer for every request would be slow. So a timer that fires too early is kept, and
+        `_check_deadline` sets it again.
+        """
         self._phase = phase
         self._server.connections.set_busy(self, busy=phase == "busy")
         if phase != "busy":

@@ -58,6 +58,7 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
 
 
 def _single_response(message: RpcReply) -> HttpResponse:
+    """Return one reply with status 200. An error marks the trace; a result's log position and age become headers."""
     if isinstance(message, envelope.JsonRpcErrorReply):
         record_error(message.error["code"])
     metadata = message.metadata if isinstance(message, envelope.JsonRpcReply) else msgspec.UNSET
@@ -86,7 +87,7 @@ async def _run_batch(
         calls = []
         full = size > RESPONSE_BYTES_MAX
         for body, request in chunk:
-            turn = BatchTurn(turn)
+            turn = BatchTurn(turn)  # makes this call start after the previous one
             calls.append(partial(_run_request, access, body, request, headers, turn, is_checked=is_checked, full=full))
         outcomes = await _run_in_slices(access.dispatcher, calls)
         for (_, request), outcome in zip(chunk, outcomes, strict=True):
@@ -175,6 +176,7 @@ def _split_batch(
 def _parse_request(
     body: bytes | msgspec.Raw, headers: Mapping[bytes, bytes]
 ) -> envelope.JsonRpcRequest | ClaudeBenchError:
+    """Return a request with the headers' metadata added. An error is returned, so that a batch can continue."""
     try:
         request = envelope.read_request(body)
         request.metadata = read_metadata(headers, request.metadata)

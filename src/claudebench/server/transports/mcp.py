@@ -94,6 +94,7 @@ def _text(text: str) -> list[Json]:
 
 
 def _error_sentences(error: ClaudeBenchError) -> Iterator[str]:
+    """Yield the sentences from which a model learns what went wrong, and whether to call the tool again."""
     issues: Any = error.data.get("errors") if isinstance(error, InvalidParams) else None
     if issues:
         yield "The arguments are not valid:"
@@ -164,7 +165,7 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
             _check_headers(request.method, params, headers)
             result = await _answer_stateless(request.method, params, access, headers)
         else:
-            result = await _answer_session(request.method, params, access, headers)
+            result = await _answer_with_handshake(request.method, params, access, headers)
     except ClaudeBenchError as error:
         # Older clients take a 404 for a lost session, and other statuses for a lost server.
         return _error_response(error, request.id, error.status if is_stateless else 200)
@@ -217,6 +218,7 @@ def _check_headers(method: str, params: McpParams, headers: Mapping[bytes, bytes
 async def _answer_stateless(
     method: str, params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]
 ) -> Json:
+    """Return a method's result for a client of `REVISION`, which has no handshake."""
     match method:
         case "server/discover":
             result = {"supportedVersions": [REVISION], "capabilities": CAPABILITIES, "instructions": INSTRUCTIONS}
@@ -230,7 +232,10 @@ async def _answer_stateless(
     return {"resultType": "complete", **result, **caching, "_meta": {f"{META}serverInfo": SERVER_INFO}}
 
 
-async def _answer_session(method: str, params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
+async def _answer_with_handshake(
+    method: str, params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]
+) -> Json:
+    """Return a method's result for a client of an older revision, which begins with `initialize`."""
     match method:
         case "initialize":
             wanted = params.protocol_version
@@ -263,6 +268,7 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
 
 
 async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
+    """Run a tool's command as the calling agent session. A failed command becomes a result that the model can read."""
     command = access.dispatcher.registry.find_tool(params.name)
     metadata = read_metadata(headers)
     traceparent = params.meta.get("traceparent")

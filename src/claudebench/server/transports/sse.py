@@ -112,6 +112,7 @@ class SseConnection:
         stream.on_drain = self._on_drain
 
     async def serve(self, tailer: Tailer, workspace: str, patterns: TypeFilter, after: str) -> None:
+        """Subscribe to a workspace's events, and wait until the connection closes. The feed calls `write` meanwhile."""
         self._listener = await tailer.join(workspace, self, patterns, after)
         self._keep_alive()
         await asyncio.wait((self._stream.closed,))
@@ -137,6 +138,7 @@ class SseConnection:
         self._send(b"event: gap\ndata: %b\n\n" % encode_json(Gap(gap.begin, gap.trimmed, gap.last)))
 
     def close_lagged(self, at: str) -> None:
+        """Disconnect a client that reads too slowly. `at` is the position from which it can resume."""
         self._send(b"event: lagged\ndata: %b\n\n" % encode_json(Lagged(at)))
         self._stream.end()
 

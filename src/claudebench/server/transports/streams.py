@@ -75,6 +75,7 @@ class OpenStream(asyncio.Protocol):
         self._transport.abort()
 
     def _set_timer(self, delay_s: float, callback: Callable[[], None]) -> None:
+        """Schedule a callback in place of the previous one. A stream has one timer, for its next ping or its close."""
         if self._timer:
             self._timer.cancel()
         if not self.closed.done():
@@ -109,10 +110,11 @@ class WebSocketStream(OpenStream):
         if not (_KEY.fullmatch(key) and request.headers.get(b"sec-websocket-version") == b"13" and request.is_complete):
             raise Refused(400, "a WebSocket handshake needs Sec-WebSocket-Key, Sec-WebSocket-Version 13 and no body")
         super().__init__(request)
-        self._frames = Protocol(SERVER, max_size=MESSAGE_BYTES_MAX)
+        # The `websockets` state machine, which does no I/O.
+        self._protocol = Protocol(SERVER, max_size=MESSAGE_BYTES_MAX)
         self._fragments: list[Frame] = []
         self._messages: deque[bytes | None] = deque()  # None is a binary message
-        self._has_changed = asyncio.Event()
+        self._wake_receiver = asyncio.Event()
         self._awaits_pong = False
         proof = base64.b64encode(hashlib.sha1(key + HANDSHAKE_GUID, usedforsecurity=False).digest())
         headers = ((b"upgrade", b"websocket"), (b"connection", b"Upgrade"), (b"sec-websocket-accept", proof))
@@ -130,10 +132,10 @@ class WebSocketStream(OpenStream):
         Raises:
             InvalidRequest: the message is binary.
         """
-        while (self.is_full or not self._messages) and self._frames.state is OPEN and not self.closed.done():
+        while (self.is_full or not self._messages) and self._protocol.state is OPEN and not self.closed.done():
             self._resume_reading()
-            self._has_changed.clear()
-            await self._has_changed.wait()
+            self._wake_receiver.clear()
+            await self._wake_receiver.wait()
         if not self._messages:
             return None
         if (message := self._messages.popleft()) is None:
@@ -141,13 +143,13 @@ class WebSocketStream(OpenStream):
         return message
 
     def write(self, data: bytes) -> None:
-        if self._frames.state is OPEN and not self._transport.is_closing():
+        if self._protocol.state is OPEN and not self._transport.is_closing():
             self._transport.write(data)
 
     def end(self, code: int, reason: str) -> None:
         """Begin the closing handshake. The client has 30 s to read what is buffered."""
-        if self._frames.state is OPEN:
-            self._frames.send_close(code, reason)
+        if self._protocol.state is OPEN:
+            self._protocol.send_close(code, reason)
             self._messages.clear()
             self._set_timer(CLOSE_WITHIN_S, self.abort)
             self._flush()
@@ -155,20 +157,21 @@ class WebSocketStream(OpenStream):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._has_changed.set()
+        self._wake_receiver.set()
 
     def resume_writing(self) -> None:
         self.is_full = False
         self._resume_reading()
-        self._has_changed.set()
+        self._wake_receiver.set()
         super().resume_writing()
 
     def data_received(self, data: bytes) -> None:
+        """Parse frames, and queue complete messages for `receive`. Invalid input closes the WebSocket."""
         if self._messages or self.is_full:  # else messages, or the replies to pings, would fill the memory
             self._transport.pause_reading()
-        is_open = self._frames.state is OPEN
-        self._frames.receive_data(data)
-        frames = self._frames.events_received() if is_open else ()
+        is_open = self._protocol.state is OPEN
+        self._protocol.receive_data(data)
+        frames = self._protocol.events_received() if is_open else ()
         for frame in frames:
             assert isinstance(frame, Frame)
             if frame.opcode is Opcode.PONG:
@@ -176,9 +179,9 @@ class WebSocketStream(OpenStream):
             elif frame.opcode in DATA_OPCODES:
                 failure = self._add_fragment(frame)
                 if failure:
-                    self._frames.fail(*failure)
+                    self._protocol.fail(*failure)
                     break
-        self._frames.events_received()  # discards the frames that arrive while the socket closes
+        self._protocol.events_received()  # discards the frames that arrive while the socket closes
         self._flush()
 
     def _add_fragment(self, frame: Frame) -> tuple[CloseCode, str] | None:
@@ -196,25 +199,27 @@ class WebSocketStream(OpenStream):
         return None
 
     def _flush(self) -> None:
-        """Send the control frames, and close the connection if the WebSocket has ended."""
-        writes = self._frames.data_to_send()
+        """Send pending control frames, close the connection if the WebSocket has ended, and wake `receive`."""
+        writes = self._protocol.data_to_send()
         if writes:
             super().write(b"".join(writes))
         if SEND_EOF in writes:
             self.close()
-        self._has_changed.set()
+        self._wake_receiver.set()
 
     def _resume_reading(self) -> None:
+        """Read from the socket again, once all messages are taken and the client reads what is sent to it."""
         if not (self._messages or self.is_full or self._transport.is_closing()):
             self._transport.resume_reading()
 
     def _ping(self) -> None:
+        """Send a ping and schedule the next one. Disconnect if the previous ping has had no reply."""
         if self._awaits_pong:
             self.abort()
         else:
             self._awaits_pong = True
             self._set_timer(PING_EVERY_S, self._ping)
-            self._frames.send_ping(b"")
+            self._protocol.send_ping(b"")
             self._flush()
 
 

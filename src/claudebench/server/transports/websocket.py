@@ -97,14 +97,14 @@ class WebSocketConnection:
         self._listener: FeedListener | None = None
         self._patterns: frozenset[str] = frozenset()
         self._commands: set[asyncio.Task[None]] = set()
-        self._waiting = 0
-        self._has_room = asyncio.Event()
+        self._long_poll_count = 0  # commands that wait, such as for a task; `IN_FLIGHT_MAX` does not count them
+        self._has_room = asyncio.Event()  # set when a command ends or begins to wait
         stream.on_drain = self._on_drain
 
     async def serve(self) -> None:
         """Handle messages until the socket closes. While the client does not read, its messages are not read either."""
         while True:
-            while len(self._commands) - self._waiting >= IN_FLIGHT_MAX:
+            while len(self._commands) - self._long_poll_count >= IN_FLIGHT_MAX:
                 self._has_room.clear()
                 await self._has_room.wait()
             try:
@@ -131,6 +131,7 @@ class WebSocketConnection:
         self._stream.write(data)
 
     def send_begin(self, position: str) -> None:
+        """Send `subscribed` with the active patterns. Events after `position` follow."""
         self._stream.write(messages.encode_message(messages.Subscribed(sorted(self._patterns), position)))
 
     def send_gap(self, gap: FeedGap) -> None:
@@ -167,13 +168,14 @@ class WebSocketConnection:
                 self._start_command(bytes(request), bare=False)
             case messages.BareRequest(request):
                 self._start_command(request, bare=True)
-            case _:
+            case _:  # a ping
                 self._stream.write(messages.encode_message(messages.Pong(self._position())))
 
     def _position(self) -> str:
         return self._listener.position if self._listener else ""
 
     async def _subscribe(self, patterns: list[str], after: str) -> None:
+        """Add event patterns, and confirm them to the client. The first subscription joins the feed at `after`."""
         if not patterns:
             raise InvalidParams("at least one pattern is required")
         active = self._patterns | frozenset(patterns)
@@ -183,7 +185,7 @@ class WebSocketConnection:
             raise InvalidParams(
                 "`after` is accepted in the first subscription only; unsubscribe first, or open another socket"
             )
-        self._grant_access()
+        self._grant_access()  # raises if the server is no longer available
         previous = self._patterns
         self._patterns = active
         if self._listener:
@@ -197,6 +199,7 @@ class WebSocketConnection:
             raise
 
     def _unsubscribe(self, patterns: list[str]) -> None:
+        """Remove these patterns, or all if the list is empty, and send the remaining ones to the client."""
         self._patterns = self._patterns - frozenset(patterns) if patterns else frozenset()
         if self._listener and self._patterns:
             self._listener.set_filter(compile_filter(self._patterns))
@@ -224,14 +227,14 @@ class WebSocketConnection:
     @contextmanager
     def _begin_wait(self) -> Iterator[None]:
         """Let the client send further commands, such as heartbeats, while one waits."""
-        if self._waiting >= WAITING_MAX:
+        if self._long_poll_count >= WAITING_MAX:
             raise Unavailable(f"{WAITING_MAX} calls wait on this socket; open another one", reason="waiting")
-        self._waiting += 1
+        self._long_poll_count += 1
         self._has_room.set()
         try:
             yield
         finally:
-            self._waiting -= 1
+            self._long_poll_count -= 1
 
     async def _execute(self, request: bytes, *, bare: bool) -> None:
         """Run a JSON-RPC request and send the reply, without a wrapper if `bare`. Disconnect a client that lags."""

@@ -241,6 +241,7 @@ def _collect_texts(details: SessionDetails, task: Task | None, now_ms: int) -> l
 
 
 def _describe_call(event: Event) -> AgentCall:
+    """Return the row for a `hook.decided` event, which records the guard's decision on a tool call."""
     call = msgspec.json.decode(event.payload, type=HookDecided)
     paths = [path.removeprefix(f"{call.cwd}/") for path in call.paths or ()]
     verb = "Run" if call.command else call.tool
@@ -251,6 +252,6 @@ def _describe_call(event: Event) -> AgentCall:
     reason = ""
     if call.decision == "deny":
         reason = call.reason or ""
-    elif call.would_be:
+    elif call.would_be:  # the call ran, but an enforcing guard would have intervened
         reason = f"the guard would {call.would_be}: {call.reason}"
     return AgentCall(event.id, unix_ms(event.time), call.decision, verb, object_, reason)

@@ -77,6 +77,7 @@ def _resolve(schema: Schema, definitions: Mapping[str, Schema]) -> Schema:
 
 
 def _field(name: str, schema: Schema, is_required: bool) -> FormField:  # noqa: FBT001
+    """Return the form field for a property's JSON schema, with its bounds as HTML attributes."""
     limits = {"min": "minimum", "max": "maximum", "minlength": "minLength", "maxlength": "maxLength"}
     return FormField(
         name,
@@ -90,6 +91,7 @@ def _field(name: str, schema: Schema, is_required: bool) -> FormField:  # noqa: 
 
 
 def _kind(schema: Schema) -> Literal["text", "long", "number", "checkbox", "choice", "list", "json"]:
+    """Return the kind of form control that suits a JSON schema."""
     if "enum" in schema:
         return "choice"
     match schema.get("type"):
@@ -188,6 +190,7 @@ def _searchable_text(row: CommandRow) -> str:
 
 
 def _describe_limits(page: LimitPage) -> str:
+    """Return a sentence about the rate limits in a reply of `limit.list`."""
     limits: list[CommandLimits] = page.commands
     if not page.enabled:
         return "This server applies no rate limits."

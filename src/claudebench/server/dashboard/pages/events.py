@@ -108,6 +108,7 @@ def explain_command(event: Event) -> str:
 
 
 def _describe_decision(call: HookDecided) -> EventText:
+    """Describe the guard's decision on a tool call. `would_be` is a decision that was recorded but not enforced."""
     paths = " ".join(path.removeprefix(f"{call.cwd}/") for path in call.paths or ())
     what = describe_value(call.command or f"{call.tool} {paths or describe_input(call.input or '')}")
     return EventText(
@@ -156,16 +157,16 @@ class _WorkspaceLog:
     """What was read from the log of a workspace so far, from its end back to `oldest`."""
 
     name: str
-    after: str
+    after: str  # reading stops at this position; '' for the start of the log
     oldest: str
-    newest: str = ""
+    newest: str = ""  # the position at which live updates continue
     has_more: bool = True
-    gap: str = ""
-    is_trimmed: bool = False
+    gap: str = ""  # the position up to which events are missing, or ''
+    is_trimmed: bool = False  # the missing events were trimmed, not lost
     events: list[WorkspaceEvent] = field(default_factory=list)
 
     async def read(self, page: PageRequest, filters: dict[str, Any], limit: int) -> None:
-        """Read the next older events that match the filters."""
+        """Add the next older events that match the filters to `events`, and move `oldest` back past them."""
         reply = await page.read("event.search", self.name, after=self.after, before=self.oldest, limit=limit, **filters)
         self.events += (WorkspaceEvent(self.name, event) for event in reply.events)
         self.newest = self.newest or reply.next_after
@@ -331,6 +332,7 @@ def _archive_url(page: PageRequest, trimmed: str) -> str:
 
 
 async def _read_event(page: PageRequest, workspace: str, position: str) -> PageContent:
+    """Return one event's page. An event that was trimmed from the log is read from the SQL record, if there is one."""
     event = await _find_event(page, workspace, position, archived=False)
     if not event and page.app.services[RecordQueries].projector:
         event = await _find_event(page, workspace, position, archived=True)
@@ -350,8 +352,9 @@ async def _read_event(page: PageRequest, workspace: str, position: str) -> PageC
 
 
 async def _find_event(page: PageRequest, workspace: str, position: str, *, archived: bool) -> Event | None:
+    """Return the event at a position, or None. `archived` searches the SQL record instead of the log."""
     milliseconds, sequence = parse_position(check_position(position))
-    before = f"{milliseconds}-{sequence + 1}"
+    before = f"{milliseconds}-{sequence + 1}"  # the bound is exclusive
     reply = await page.read("event.search", workspace, before=before, limit=1, archived=archived)
     return next((event for event in reply.events if event.id == position), None)
 

@@ -29,7 +29,7 @@ LATE_MS = 10_000
 SHOWN_FROM_S = 0.1
 STORE = ("store", "durability", "clock", "data", "data dir", "token", "disk", "memory")
 MACHINE = ("python", "packages", "open files", "settings", "notices")
-LEFT_OUT = frozenset({"server", "port", "lock", "tasks"})  # the server itself knows better
+LEFT_OUT = frozenset({"server", "port", "lock", "tasks"})  # doctor's checks that the page omits
 ONLY_PROBLEMS = frozenset({"settings", "packages"})  # they matter when the server starts again
 SERVICES = {"redis": "Store"}
 
@@ -81,6 +81,7 @@ async def read_health(page: PageRequest) -> PageContent:
 
 
 async def _check_installation(page: PageRequest) -> InstallationReport:
+    """Return the report of `claudebench doctor`. It describes the owner's machine, so a guest gets an empty one."""
     if page.identity.is_guest:
         return InstallationReport([])
     return await page.app.services[InstallationChecks].check(0 if "check" in page.query else MAX_AGE_MS)
@@ -141,6 +142,7 @@ def _worst_lag_row(lags: dict[str, GroupLag]) -> HealthRow:
 
 
 def _view_row(lag: ViewLag) -> HealthRow:
+    """Return the row that shows how far one copy of the store's data lags behind."""
     view = lag.view
     level = "warning" if lag.is_late else "ok"
     why = lag.advice if lag.is_late else ""
@@ -149,6 +151,7 @@ def _view_row(lag: ViewLag) -> HealthRow:
 
 
 async def _read_servers(page: PageRequest) -> list[HealthRow]:
+    """Return a row for each server of the store, with a warning for those that did not send their metrics in time."""
     try:
         fleet = (await page.read("system.metrics", scope="fleet")).fleet
     except ClaudeBenchError:

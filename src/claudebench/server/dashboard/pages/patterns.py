@@ -161,7 +161,11 @@ def draw_map(facts: ComponentFacts, column: int, nodes: Sequence[str]) -> Markup
 
 
 def _edges(facts: ComponentFacts, column: int) -> list[Markup]:
-    """Return the left side of a picture. Dashed lines are suggestions, replacements, and events that can get lost."""
+    """Return the lines of a strategy's diagram, and all boxes except the servers or workers on the right.
+
+    `column` is the strategy's index in `PATTERNS`. Dashed lines are suggestions, takeovers, and events that can get
+    lost.
+    """
     first, center, last = TOPS
     if PATTERNS[column] == "centralized":
         to_center = Markup('<path d="M{} {}H{}"/>').format(LEFT + BOX_WIDTH, center + BOX_HEIGHT / 2, MIDDLE)
@@ -170,6 +174,7 @@ def _edges(facts: ComponentFacts, column: int) -> list[Markup]:
     if PATTERNS[column] == "distributed":
         style = "dash" if facts.source == "log" else ""
         return [*(_edge(LEFT, center, top, style) for top in TOPS), _box(LEFT, center, facts.source)]
+    # The hybrid strategy: the scheduler has a leader that suggests tasks; other components split their source.
     if facts.center == "leader":
         edges = [_edge(LEFT, last, top) for top in TOPS] + [_edge(LEFT, first, top, "dash") for top in TOPS]
         return [*edges, _box(LEFT, first, facts.center), _box(LEFT, last, facts.source)]
@@ -338,6 +343,7 @@ def _find_measured(figures: PatternFigures | None, component: str) -> list[Strat
 
 
 def _draw_series(figures: PatternFigures, measured: Sequence[StrategyFigures]) -> list[Markup]:
+    """Return a throughput chart for each strategy, all on one scale, or none if a measurement is missing."""
     if not measured or not all(strategy.per_second for strategy in measured):
         return []
     highest = round_up(max(max(strategy.per_second) for strategy in measured))
@@ -347,6 +353,7 @@ def _draw_series(figures: PatternFigures, measured: Sequence[StrategyFigures]) -
 
 
 def _draw_latencies(measured: Sequence[StrategyFigures]) -> list[Markup]:
+    """Return a latency chart for each strategy, all on one scale, or none if a measurement is missing."""
     latencies = [strategy.latency_ms for strategy in measured if strategy.latency_ms]
     if len(latencies) < len(PATTERNS):
         return []

@@ -155,7 +155,7 @@ def read_attempts(events: Sequence[Event]) -> list[Attempt]:
 
 
 def read_path(events: Sequence[Event]) -> TaskPath:
-    """Return the path of a task through its states."""
+    """Count how often a task was claimed, released and reserved since it was created or last reopened."""
     types = [event.type for event in events]
     last_start = max(
         (index for index, type_ in enumerate(types) if type_ in {"task.created", "task.reopened"}), default=0
@@ -191,6 +191,7 @@ def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
 
 
 def _describe_dependency(_: Event, data: dict[str, Any]) -> tuple[str, str, str]:
+    """Return the subject, text and detail of the history line for a change in a task that this one depends on."""
     status = data["dependencyStatus"].replace("_", " ")
     return data["dependencyId"], f"is {'deleted' if status == 'gone' else status}; this task waits for it", ""
 
@@ -318,6 +319,8 @@ async def _read_output(page: PageRequest, workspace: str, task: Task) -> str:
 
 
 async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str]) -> dict[str, SessionDetails]:
+    """Return the details of each agent's session. Agents without one, such as workers, are left out."""
+
     async def read(agent: str) -> Any:
         with suppress(NotFound):
             return await page.read("session.get", workspace, id=agent)
@@ -335,6 +338,7 @@ def _read_spans(
         end_ms = attempt.end_ms or page.now_ms
         work = AttemptSpan("working", attempt.begin_ms, end_ms)
         if attempt.outcome == "Failed":
+            # The state `denied` is used only for its red mark.
             spans.append([work, AttemptSpan("denied", end_ms, end_ms)])
         elif not attempt.end_ms and holder and holder.session.silent and holder.session.seen_ms:
             seen_ms = max(page.now_ms - holder.session.seen_ms, attempt.begin_ms)

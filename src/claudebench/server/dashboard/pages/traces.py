@@ -59,6 +59,7 @@ async def read_traces(page: PageRequest) -> PageContent:
 
 
 async def _read_trace(page: PageRequest, id_: str) -> PageContent:
+    """Return one trace's page. The trace counts as complete when no step has run for `MORE_WITHIN_MS`."""
     trace = await page.read_all("trace.get", id=id_, around=page.query.get("around", ""))
     summary = summarise_trace(trace)
     rows = outline(trace)
@@ -77,6 +78,7 @@ async def _read_trace(page: PageRequest, id_: str) -> PageContent:
 
 
 def _step_rows(page: PageRequest, trace: TraceTree, rows: list[TraceRow]) -> list[StepRow]:
+    """Return a table row for each step, with its bar on the common time axis. Events link to their page."""
     axis = TimeAxis((row.begin_us, row.end_us) for row in rows)
     pauses = axis.pauses()
     servers = list(dict.fromkeys(span.server for span in trace.spans))
@@ -89,6 +91,7 @@ def _step_rows(page: PageRequest, trace: TraceTree, rows: list[TraceRow]) -> lis
             StepRow(
                 row,
                 server=f"server {servers.index(step.server) + 1}" if is_elsewhere else "",
+                # An event's step has the id `WORKSPACE POSITION`.
                 url=f"{page.root}/events/{step.id.replace(' ', '/')}" if is_event else "",
                 took="" if is_event else format_latency(row.end_us - row.begin_us),
                 later_us=pauses.pop(row.begin_us, 0),
