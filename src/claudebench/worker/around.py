@@ -60,6 +60,7 @@ class AroundTasks:
             return await function(job)
 
     def _enter_hooks(self, stack: ExitStack | AsyncExitStack, job: Job) -> None:
+        """Enter each `around_task` hook for a job. Closing `stack` exits them in reverse order."""
         for create in self._managers:
             manager = create(job)
             if not hasattr(manager, "__enter__"):
@@ -74,6 +75,7 @@ class AroundTasks:
 
 
 async def _close_connections(db: Any, sync: Any, context: Any) -> None:
+    """Close an async task's Django connections in the thread that ran its queries. `sync` is `asgiref.sync`."""
     if context in sync.SyncToAsync.context_to_thread_executor:  # otherwise this would start the thread
         await sync.sync_to_async(db.connections.close_all)()
 

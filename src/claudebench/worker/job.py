@@ -115,11 +115,11 @@ class Job:
     def __init__(self, task: dict[str, Any], on_wait: Callable[[], object] = lambda: None) -> None:
         """Create a job from the reply of `task.claim`. `on_wait` is called in any thread when `awaited` has changed."""
         self.task = task
-        self.awaited: list[str] = []
+        self.awaited: list[str] = []  # the ids of the tasks whose results the function is waiting for
         self._on_wait = on_wait
         self.cancel_reason: CancelReason | None = None
-        self._progress: tuple[float, str] | None = None
-        self._output: deque[str] = deque()
+        self._progress: tuple[float, str] | None = None  # the latest share and message that were not sent yet
+        self._output: deque[str] = deque()  # chunks that were not sent yet
         self._output_left = OUTPUT_MAX
 
     @property

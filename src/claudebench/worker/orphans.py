@@ -23,6 +23,7 @@ def collect_orphans(execute: Callable[[Job], Awaitable[Any]]) -> Callable[[Job],
     zombies_at_start: dict[Job, set[int]] = {}
 
     def reap() -> set[int]:
+        """Reap the zombies that existed before every running job began. Return all zombies that were found."""
         zombies = _find_zombies()
         for pid in zombies.intersection(*zombies_at_start.values()):
             multiprocessing.active_children()  # it must reap its own children, or it considers them alive

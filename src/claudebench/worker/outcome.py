@@ -40,6 +40,7 @@ log = logging.getLogger("claudebench.worker")
 
 @log.addFilter
 def _mask_secrets(record: logging.LogRecord) -> bool:
+    """Mask the secrets in a log record's message and traceback. As a filter, it lets every record pass."""
     from claudebench.guard.secrets.redaction import mask_text  # noqa: PLC0415 - a process that only enqueues needs none
 
     record.msg = mask_text(record.getMessage())

@@ -41,7 +41,9 @@ if TYPE_CHECKING:
 KILL_AFTER_S = 10.0
 EXIT_WITHIN_S = 5.0
 WORKER_CHECK_S = 0.25
-START_AGAIN_S = 1.0, 60.0  # the first and the longest delay of a task whose process did not start
+# A task whose process did not start is released with a delay, which doubles with each release.
+RELEASE_DELAY_FIRST_S = 1.0
+RELEASE_DELAY_MAX_S = 60.0
 CANCEL = signal.SIGUSR1
 MAIN = Path(__file__).with_name("process_main.py")
 
@@ -49,8 +51,8 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
 
-class ProcessEnded(Exception):
-    """The process ended before it began the job."""
+class ProcessEndedBeforeJob(Exception):
+    """The process ended before it began the job, so the job can safely run in another process."""
 
 
 class ProcessPool:
@@ -61,11 +63,11 @@ class ProcessPool:
         self._directory = directory
         self._max_tasks = max_tasks
         self._max_memory_mb = max_memory_mb
-        self._idle: list[FunctionProcess] = []
-        self._all: list[FunctionProcess] = []
+        self._idle_processes: list[FunctionProcess] = []
+        self._processes: list[FunctionProcess] = []  # idle and busy ones, so that `close` can end them all
 
     async def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
-        """Run a job.
+        """Run a job in an idle process, or in a new one if none is left, and return the function's result.
 
         When this is cancelled, `JobCancelled` is raised in the function, and the process gets SIGKILL after 10 seconds.
 
@@ -73,26 +75,31 @@ class ProcessPool:
             FailTask: the function failed, or the process ended without a result.
             ReleaseTask: the function raised it, or no process could be started.
         """
-        while self._idle:
-            with suppress(ProcessEnded):
-                return await self._run_in(self._idle.pop(), function, job)
+        while self._idle_processes:
+            with suppress(ProcessEndedBeforeJob):  # it died while it was idle, so try the next one
+                return await self._run_in(self._idle_processes.pop(), function, job)
         try:
             process = FunctionProcess(self._directory)
-            alive = [other for other in self._all if not other.has_ended.is_set()]
-            self._all = [process, *alive]
+            alive = [other for other in self._processes if not other.has_ended.is_set()]
+            self._processes = [process, *alive]
             return await self._run_in(process, function, job)
-        except (OSError, ProcessEnded) as error:
+        except (OSError, ProcessEndedBeforeJob) as error:
             log.warning("%s is released, because its process did not start: %s", job.id, error)
-            raise ReleaseTask(doubled_s(*START_AGAIN_S, job.task.get("releases", 0) + 1)) from None
+            release_number = job.task.get("releases", 0) + 1
+            raise ReleaseTask(doubled_s(RELEASE_DELAY_FIRST_S, RELEASE_DELAY_MAX_S, release_number)) from None
 
     async def _run_in(self, process: FunctionProcess, function: TaskFunction[..., Any, Any], job: Job) -> Any:
+        """Run a job in a process. Afterwards keep the process for reuse, or close it if it has reached a limit.
+
+        A process that has died, or whose job was cancelled, never counts as idle again, and so is not reused.
+        """
         try:
             return await run_in_thread(partial(process.run, function, job), process.cancel)
         finally:
             if process.is_idle and self._has_reached_limit(process):
                 process.close()
             elif process.is_idle:
-                self._idle.append(process)
+                self._idle_processes.append(process)
 
     def _has_reached_limit(self, process: FunctionProcess) -> bool:
         if self._max_memory_mb:
@@ -100,13 +107,13 @@ class ProcessPool:
             if memory_mb > self._max_memory_mb:
                 log.info("process %d uses %d MB and is replaced", process.pid, memory_mb)
                 return True
-        return process.tasks >= (self._max_tasks or inf)
+        return process.job_count >= (self._max_tasks or inf)
 
     def close(self) -> None:
         """End the idle processes, kill those that have a job, and wait for all."""
-        while self._idle:
-            self._idle.pop().close()
-        for process in self._all:
+        while self._idle_processes:
+            self._idle_processes.pop().close()
+        for process in self._processes:
             if not process.is_idle:
                 process.kill()
             process.has_ended.wait(KILL_AFTER_S)
@@ -116,8 +123,8 @@ class FunctionProcess:
     """A process that runs one job at a time. It leads a session, so that a signal reaches the programs it starts."""
 
     def __init__(self, directory: Path) -> None:
-        """Start the process."""
-        self.tasks = 0
+        """Start the process, and a thread that cleans up when it exits."""
+        self.job_count = 0
         self.has_ended = Event()
         self._has_job = False
         self._is_cancelled = False
@@ -166,12 +173,16 @@ class FunctionProcess:
         self._signal_all(signal.SIGKILL)
 
     def run(self, function: TaskFunction[..., Any, Any], job: Job) -> Any:
-        """Run a job and return its result. If it is cancelled, this returns when the process has ended."""
+        """Run a job and return its result. If it is cancelled, this returns when the process has ended.
+
+        This blocks, and passes the function's progress and output on to `job`. If the process dies during the job, the
+        attempt fails with `FailTask`. If it dies earlier, `ProcessEndedBeforeJob` is raised.
+        """
         self._has_job = True
         has_begun = False
-        self.tasks += 1
+        self.job_count += 1
         try:
-            if self.tasks == 1:
+            if self.job_count == 1:  # a new process must first import the worker's program
                 self._pipe.send((os.getpid(), _describe_program()))
             self._pipe.send_bytes(_encode((function.address, job.task)))
             self._pipe.recv_bytes()  # the acknowledgement
@@ -186,7 +197,7 @@ class FunctionProcess:
             error = f"the process of the function ended with exit code {self._process.wait()}"
             if has_begun:
                 raise FailTask(error, retryable=True) from None
-            raise ProcessEnded(error) from None
+            raise ProcessEndedBeforeJob(error) from None
         if self._is_cancelled:
             self.close()
             self.has_ended.wait()
@@ -289,6 +300,7 @@ def _enter_process(function: Any, stack: ExitStack) -> None:
 
 
 def _cancel(job: Job, *_: object) -> NoReturn:
+    """Handle the `CANCEL` signal in a pool process, by raising `JobCancelled` inside the running function."""
     job.cancel_reason = "stopped"
     raise JobCancelled
 

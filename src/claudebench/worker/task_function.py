@@ -303,6 +303,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         return self._worker.around.run(self._call_blocking, job)
 
     def _call_blocking(self, job: Job) -> Any:
+        """Call the function in this thread. If it returns a coroutine, run that in a new event loop."""
         result = self._call(job)
         return asyncio.run(result) if inspect.iscoroutine(result) else result
 
@@ -340,6 +341,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             raise
 
     def _check_arguments(self, arguments: dict[str, Any]) -> None:
+        """Raise `FailTask` if the function cannot be called with these argument names."""
         try:
             self._signature.bind(None, **arguments)
         except TypeError as error:
@@ -401,7 +403,11 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         return tasks
 
     def request(self, /, *args: Any, **arguments: Any) -> dict[str, Any]:
-        """Return the parameters of `task.create` for a call."""
+        """Return the parameters of `task.create` for a call.
+
+        The task's default text shows the call. An argument is masked there if its name, or a key in it, suggests a
+        secret.
+        """
         if is_importing():
             raise RuntimeError(
                 "this process only imports the function of a task; enqueue below `if __name__ == '__main__':`"

@@ -114,54 +114,55 @@ class TaskLoop:
         No other process may use `instance_id`: it would take over the tasks.
         """
         self._client = client
-        self._instance = {"instanceId": instance_id}
+        self._instance_params = {"instanceId": instance_id}
         self._execute = execute
         self._concurrency = concurrency
-        self._jobs_max = concurrency  # a second limit, set by `throttle`
-        self._waits_out_pause = True
+        self._throttle_limit = concurrency  # a second limit, set by `throttle`
+        self._waits_out_pause = True  # with `until_empty`: whether a paused loop waits instead of ending
         self._next_check_s = 0.0  # when `_is_out_of_work` may query the server again
-        self.is_patient = False  # see `run`
+        self.is_patient = False  # with `until_empty`: also wait for tasks that will probably be ready soon
         self.stop_within_s = 30.0  # the grace period when the loop stops itself
         self._registration: dict[str, Any] = {
             "roles": list(roles),
             "capacity": concurrency,
             "deadAfterMs": DEAD_AFTER_MS,
             "bootId": secrets.token_hex(16),
-            **self._instance,
+            **self._instance_params,
         }
         if types:
             self._registration["types"] = list(types)
         if from_members:
             self._registration["fromMembers"] = list(from_members)
         self._is_shared = False  # the server has members
-        self._reported_members: set[str] = set()
+        self._reported_members: set[str] = set()  # members whose waiting tasks were already warned about
         self.watchdog = Watchdog(client, instance_id)
-        self._jobs: dict[str, RunningJob] = {}
+        self._jobs: dict[str, RunningJob] = {}  # the jobs that have a slot, by task id
         self._next_attempts: dict[str, dict[str, Any]] = {}  # claimed while the previous attempt had not ended here
-        self._stuck: dict[str, RunningJob] = {}  # abandoned, and still running
-        self._waits_changed = asyncio.Event()
+        self._abandoned_jobs: dict[str, RunningJob] = {}  # cancelled and without a slot, but still running
+        self._waits_changed = asyncio.Event()  # set when a job starts or stops waiting for another task's result
         self._on_wait: Callable[[], object] = self._waits_changed.set
-        self._outcomes: dict[TaskKey, Outcome] = {}
-        self._outcomes_max = OUTCOMES_MAX
+        self._unsent_outcomes: dict[TaskKey, Outcome] = {}
+        self._outcomes_max = OUTCOMES_MAX  # in the next request; lower after the server has refused one
         self._log = OutcomeLog()
-        self._not_running: set[TaskKey] = set()  # held according to the last heartbeat
+        self._held_not_running: set[TaskKey] = set()  # held according to the last heartbeat
         self._recovered: set[TaskKey] = set()  # started by a heartbeat; the reply of their claim may still arrive
-        self._waiting_claim: asyncio.Task[None] | None = None
-        self._queue_is_empty = False
+        self._waiting_claim: asyncio.Task[None] | None = None  # the long poll for tasks, while one is open
+        self._queue_is_empty = False  # the last claim got fewer tasks than it requested, so use a long poll
         self._is_drained = False  # a claim found no task after the last job had ended
-        self._changed = asyncio.Event()
+        self._wake_main_loop = asyncio.Event()
         self._reporting = asyncio.Lock()
         self._backoff = ExponentialBackoff(0.1, 5.0)
         self._last_error = ""  # why the last claim failed
         self._stopping = asyncio.Event()
         self._stopped_at = float("inf")
+        # The errors for which the loop has stopped itself. `run` raises them at its end.
         self._revocation: Unauthorized | None = None
         self._failure: RuntimeError | None = None
 
     @property
     def instance_id(self) -> str:
         """The id under which the loop is registered."""
-        return self._instance["instanceId"]
+        return self._instance_params["instanceId"]
 
     @property
     def is_stopping(self) -> bool:
@@ -176,7 +177,7 @@ class TaskLoop:
     @concurrency.setter
     def concurrency(self, value: int) -> None:
         self._concurrency = value
-        self._changed.set()
+        self._wake_main_loop.set()
 
     @property
     def running(self) -> int:
@@ -190,14 +191,14 @@ class TaskLoop:
         is false, it ends instead.
         """
         limit = self._registration["capacity"] if jobs_max is None else jobs_max
-        if limit < self._jobs_max:
+        if limit < self._throttle_limit:
             self._cancel_waiting_claim()
-        if limit != self._jobs_max:
+        if limit != self._throttle_limit:
             self._is_drained = False
             self._next_check_s = 0.0
-        if limit != self._jobs_max or not limit:
-            self._changed.set()
-        self._jobs_max = limit
+        if limit != self._throttle_limit or not limit:
+            self._wake_main_loop.set()
+        self._throttle_limit = limit
         self._waits_out_pause = is_awaited
 
     async def count_unfinished(self) -> int:
@@ -224,7 +225,7 @@ class TaskLoop:
             if self._is_shared:
                 await self._warn_of_unserved_members()
             while True:
-                is_idle = not self._jobs and not self._outcomes
+                is_idle = not self._jobs and not self._unsent_outcomes
                 if is_idle and self.is_stopping:
                     break
                 if is_idle and until_empty and await self._is_out_of_work():
@@ -237,15 +238,19 @@ class TaskLoop:
             self._cancel_waiting_claim()
             self._cancel_all()
             with suppress(ClaudeBenchError):
-                await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
+                await self._client.call("instance.unregister", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance_params)
         if self._revocation:
             raise self._revocation
         if self._failure:
             raise self._failure
 
     async def _is_out_of_work(self) -> bool:
-        """Return whether an idle loop with `until_empty` should end."""
-        is_paused = self._jobs_max == 0
+        """Return whether an idle loop with `until_empty` should end.
+
+        It ends after a claim has found no task, or when it is paused. If it is set to wait in that case, it ends only
+        once no suitable task is expected.
+        """
+        is_paused = self._throttle_limit == 0
         if is_paused:
             if not self._waits_out_pause:
                 return True
@@ -262,7 +267,7 @@ class TaskLoop:
             is_task_expected = await expects_task(self._client, self._registration)
         except (RateLimited, TimedOut, Unavailable):
             is_task_expected = True
-        return not (is_task_expected or self._jobs or self._outcomes)  # a job may have started meanwhile
+        return not (is_task_expected or self._jobs or self._unsent_outcomes)  # a job may have started meanwhile
 
     def stop(self, within_s: float) -> None:
         """Claim no more tasks. Jobs that have not ended within this time are cancelled, and their tasks released.
@@ -272,7 +277,7 @@ class TaskLoop:
         self._stopping.set()
         self._stopped_at = monotonic()
         self._cancel_waiting_claim()
-        self._changed.set()
+        self._wake_main_loop.set()
         event_loop = asyncio.get_running_loop()
         event_loop.call_later(within_s, self._cancel_all)
         event_loop.call_later(within_s + ABANDON_S, self._abandon_all)
@@ -290,10 +295,10 @@ class TaskLoop:
         self._next_attempts.clear()
         for running in list(self._jobs.values()):
             self._abandon(running)
-        for id_, _ in self._outcomes:
+        for id_, _ in self._unsent_outcomes:
             log.warning("%s did not end in time; its task is released", id_)
-        self._outcomes.clear()
-        self._changed.set()
+        self._unsent_outcomes.clear()
+        self._wake_main_loop.set()
 
     def _cancel(self, running: RunningJob, reason: CancelReason) -> None:
         """Cancel a job once, and abandon it later if it does not end."""
@@ -313,22 +318,24 @@ class TaskLoop:
         if self._jobs.get(id_) is not running:
             return
         log.warning("%s cannot be interrupted and loses its slot; it is at:\n%s", id_, format_stack(running.execution))
-        self._stuck[id_] = self._jobs.pop(id_)
-        if len(self._stuck) > self._registration["capacity"] and not self.is_stopping:
-            cause = f"{len(self._stuck)} functions cannot be interrupted; the worker ends so that it can be restarted"
+        self._abandoned_jobs[id_] = self._jobs.pop(id_)
+        if len(self._abandoned_jobs) > self._registration["capacity"] and not self.is_stopping:
+            count = len(self._abandoned_jobs)
+            cause = f"{count} functions cannot be interrupted; the worker ends so that it can be restarted"
             self._failure = RuntimeError(f"{cause}. Give their calls a timeout, or use process=True")
             log.error("%s", self._failure)
             self.stop(self.stop_within_s)
         if task := self._next_attempts.pop(id_, None):
             self._start(task)
-        self._changed.set()
+        self._wake_main_loop.set()
 
     async def _register(self) -> None:
+        """Register this worker with the server. Retry while that is unavailable or busy, until the loop is stopped."""
         while not self.is_stopping:
             try:
                 reply = await self._client.call("system.register", **self._registration)
             except (RateLimited, TimedOut, Unavailable) as error:
-                await self._pause(error)
+                await self._back_off(error)
             else:
                 self._is_shared = "instanceId" in reply
                 # A shared server qualifies the id with the member's name, and tasks use that form.
@@ -336,13 +343,14 @@ class TaskLoop:
                 return
 
     async def _warn_of_unserved_members(self) -> None:
+        """On a shared server, warn once about each member whose waiting tasks this worker could run with `--from`."""
         with suppress(ClaudeBenchError):
             members = await find_unserved_members(self._client, self._registration)
             for member in sorted(members - self._reported_members):
                 log.warning("tasks of %s wait for their own worker; to run them here, pass --from %s", member, member)
                 self._reported_members.add(member)
 
-    async def _pause(self, error: ClaudeBenchError) -> None:
+    async def _back_off(self, error: ClaudeBenchError) -> None:
         """Log an error unless it repeats the last one, and back off. Stopping the loop ends the wait."""
         if str(error) != self._last_error:  # an outage or a halt can last for hours
             log.warning("%s; trying again", error)
@@ -353,14 +361,14 @@ class TaskLoop:
     async def _exchange(self, wait_ms: int) -> None:
         """Send the outcomes and claim tasks. If there is nothing to send, wait until a job ends or a task arrives."""
         may_claim = not self.is_stopping and not self._waiting_claim
-        jobs_max = min(self._concurrency, self._jobs_max) if may_claim else 0
+        jobs_max = min(self._concurrency, self._throttle_limit) if may_claim else 0
         free_slots = jobs_max - len(self._jobs)
-        if not self._outcomes and (free_slots <= 0 or self._queue_is_empty):
+        if not self._unsent_outcomes and (free_slots <= 0 or self._queue_is_empty):
             if free_slots > 0:
                 self._waiting_claim = asyncio.create_task(self._claim_waiting(free_slots, wait_ms))
                 self._waiting_claim.add_done_callback(self._end_waiting_claim)  # also if it is cancelled unstarted
-            await self._changed.wait()
-            self._changed.clear()
+            await self._wake_main_loop.wait()
+            self._wake_main_loop.clear()
             return
         outcomes = self._next_outcomes()
         try:
@@ -375,12 +383,12 @@ class TaskLoop:
     async def _send_outcomes(self, outcomes: list[Outcome], free_slots: int) -> None:
         """Send outcomes, and a claim for the free slots, in one request. Raise any error that is worth a retry."""
         calls: list[BatchCall] = [
-            (outcome.method, outcome.params | self._instance, {"traceparent": outcome.job.traceparent})
+            (outcome.method, outcome.params | self._instance_params, {"traceparent": outcome.job.traceparent})
             for outcome in outcomes
         ]
         if free_slots > 0:
             calls.append(("task.claim", self._claim_params(free_slots)))
-        was_idle = not self._jobs and len(outcomes) == len(self._outcomes)
+        was_idle = not self._jobs and len(outcomes) == len(self._unsent_outcomes)
         replies = await self._client.batch(calls, timeout_s=REQUEST_TIMEOUT_S, has_keys=False)
         self._outcomes_max = min(2 * self._outcomes_max, OUTCOMES_MAX)  # grows back after `_halve_batch`
         for outcome, reply in zip(outcomes, replies, strict=False):
@@ -395,7 +403,7 @@ class TaskLoop:
 
     async def _claim_waiting(self, free_slots: int, wait_ms: int) -> None:
         """Claim with a long poll: the server holds the request until a task is ready or `wait_ms` has passed."""
-        was_idle = not self._jobs and not self._outcomes
+        was_idle = not self._jobs and not self._unsent_outcomes
         try:
             reply = await self._client.call(
                 "task.claim", idempotency_key="", waitMs=wait_ms, **self._claim_params(free_slots)
@@ -408,10 +416,14 @@ class TaskLoop:
 
     def _end_waiting_claim(self, _: asyncio.Task[None]) -> None:
         self._waiting_claim = None
-        self._changed.set()
+        self._wake_main_loop.set()
 
     async def _handle_error(self, error: ClaudeBenchError) -> None:
-        """Register again if the server does not know this instance. After other errors wait for a moment."""
+        """Register again if the server does not know this instance. After other errors wait for a moment.
+
+        In the first case, and after the token was revoked, the running jobs are cancelled: their tasks are no longer
+        held.
+        """
         if self._revocation:
             self._lose_all()
             return
@@ -424,18 +436,18 @@ class TaskLoop:
                 error = refusal
             else:
                 return
-        await self._pause(error)
+        await self._back_off(error)
 
     def _lose_all(self) -> None:
         """Give up all tasks without reporting them. A server with a new store may reuse their ids and epochs."""
         self._next_attempts.clear()
-        self._outcomes.clear()
+        self._unsent_outcomes.clear()
         self._recovered.clear()
         for running in self._jobs.values():
             self._cancel(running, "lost")
 
     def _claim_params(self, free_slots: int) -> dict[str, Any]:
-        return {"maxTasks": min(free_slots, CLAIMS_MAX), **self._instance}
+        return {"maxTasks": min(free_slots, CLAIMS_MAX), **self._instance_params}
 
     def _accept(self, reply: Any, free_slots: int, *, was_idle: bool) -> None:
         """Start the tasks in the reply of a claim, or raise its error.
@@ -449,18 +461,21 @@ class TaskLoop:
         self._queue_is_empty = len(tasks) < min(free_slots, CLAIMS_MAX)
         self._is_drained = was_idle and not tasks
         for task in tasks:
-            if (task["id"], task["epoch"]) not in self._recovered:
+            if (task["id"], task["epoch"]) not in self._recovered:  # otherwise a heartbeat has already started it
                 self._start(task)
 
     def _start(self, task: dict[str, Any]) -> None:
-        """Start a job for a claimed task. If its previous attempt still has a slot, start it after that one."""
+        """Start a job for a claimed task. If its previous attempt still has a slot, start it after that one.
+
+        If an abandoned attempt at the task still runs in this process, the new job only releases the task.
+        """
         job = Job(task, self._on_wait)
         id_ = task["id"]
-        self._not_running.discard((id_, job.epoch))
+        self._held_not_running.discard((id_, job.epoch))
         if id_ in self._jobs:
             self._next_attempts[id_] = task
             return
-        execute = _release_stuck if id_ in self._stuck else self._execute
+        execute = _release_stuck if id_ in self._abandoned_jobs else self._execute
         running = RunningJob(job, asyncio.ensure_future(execute(job)), monotonic())
         if timeout_ms := task.get("timeoutMs"):
             running.timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, self._cancel, running, "timeout")
@@ -479,20 +494,20 @@ class TaskLoop:
         outcome = find_outcome(job, execution, is_stopping=ran_during_stop)
         self._log.add(job, outcome, monotonic() - running.begin)
         if self._jobs.get(id_) is not running:  # it was abandoned
-            self._stuck.pop(id_, None)
+            self._abandoned_jobs.pop(id_, None)
             return
         del self._jobs[id_]
         if outcome:
-            self._outcomes[id_, job.epoch] = outcome
+            self._unsent_outcomes[id_, job.epoch] = outcome
         if task := self._next_attempts.pop(id_, None):
             self._start(task)
-        self._changed.set()
+        self._wake_main_loop.set()
 
     def _next_outcomes(self) -> list[Outcome]:
         """Return the outcomes that fit into one request."""
         outcomes: list[Outcome] = []
         size = 0
-        for outcome in self._outcomes.values():
+        for outcome in self._unsent_outcomes.values():
             size += outcome.size
             if outcomes and (size > OUTCOME_BYTES_MAX or len(outcomes) >= self._outcomes_max):
                 break
@@ -502,12 +517,12 @@ class TaskLoop:
     def _settle(self, outcome: Outcome, reply: Any) -> None:
         """Forget an outcome that the server accepted or refused. Fail a task whose result is not valid."""
         job = outcome.job
-        was_pending = self._outcomes.pop((job.id, job.epoch), None)
+        was_pending = self._unsent_outcomes.pop((job.id, job.epoch), None)
         if not was_pending or not isinstance(reply, ClaudeBenchError):
             return
         log.warning("%s: the server refused the outcome: %s", job.id, reply)
         if isinstance(reply, InvalidParams | LimitReached) and outcome.method != "task.fail":  # it still holds the task
-            self._outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {reply}")
+            self._unsent_outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {reply}")
 
     def _halve_batch(self, outcomes: list[Outcome], error: ClaudeBenchError) -> None:
         """Send fewer outcomes at once if the server refused a request as a whole. Fail a task whose result it refuses.
@@ -517,7 +532,7 @@ class TaskLoop:
         self._outcomes_max = max(len(outcomes) // 2, 1)
         if len(outcomes) == 1:
             job = outcomes[0].job
-            self._outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {error}")
+            self._unsent_outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {error}")
 
     async def _send_reports(self, jobs: Iterable[Job]) -> bool:
         """Send each job's progress and up to 64 KiB of its output. Return True if output was sent: more may be left.
@@ -533,7 +548,7 @@ class TaskLoop:
             for start in range(0, len(reports), REPORTS_MAX):
                 batch = reports[start : start + REPORTS_MAX]
                 calls = [
-                    ("task.report", {"id": job.id, "epoch": job.epoch, **self._instance, **report})
+                    ("task.report", {"id": job.id, "epoch": job.epoch, **self._instance_params, **report})
                     for job, report in batch
                 ]
                 try:
@@ -551,10 +566,16 @@ class TaskLoop:
             return any("output" in report for _, report in reports)
 
     async def _send_heartbeats(self) -> None:
+        """Send a heartbeat every second, and match the jobs to the tasks that the server lists for this worker.
+
+        If the server refuses the token, this cancels all jobs and stops the loop.
+        """
         while True:
             known = self._known_tasks()
             try:
-                reply = await self._client.call("system.heartbeat", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance)
+                reply = await self._client.call(
+                    "system.heartbeat", timeout_s=HEARTBEAT_TIMEOUT_S, **self._instance_params
+                )
                 await self._reconcile({(task["id"], task["epoch"]) for task in reply["held"]}, known)
             except Unauthorized as error:  # another worker gets the tasks, so their programs must end here
                 self._revocation = error
@@ -566,6 +587,7 @@ class TaskLoop:
             await asyncio.sleep(HEARTBEAT_S)
 
     async def _send_progress(self) -> None:
+        """Once a second, send the running jobs' progress and output, and log the summary of quick completions."""
         while True:
             await asyncio.sleep(REPORT_S)
             self._log.summarise()
@@ -602,7 +624,9 @@ class TaskLoop:
     def _known_tasks(self) -> set[TaskKey]:
         """Return the tasks that are running, have an unsent outcome, or wait for their previous attempt to end."""
         running = {(running.job.id, running.job.epoch) for running in self._jobs.values()}
-        return running | self._outcomes.keys() | {(id_, task["epoch"]) for id_, task in self._next_attempts.items()}
+        return (
+            running | self._unsent_outcomes.keys() | {(id_, task["epoch"]) for id_, task in self._next_attempts.items()}
+        )
 
     async def _reconcile(self, held: set[TaskKey], known: set[TaskKey]) -> None:
         """Cancel jobs whose task is no longer held, and start held tasks that do not run.
@@ -615,9 +639,9 @@ class TaskLoop:
                 self._cancel(running, "lost")
         not_running = held - known - self._known_tasks()
         # Wait until two heartbeats in a row report a task, because the claim's reply may still be on its way.
-        for key in not_running & self._not_running:
+        for key in not_running & self._held_not_running:
             await self._recover(key)
-        self._not_running = not_running
+        self._held_not_running = not_running
 
     async def _recover(self, key: TaskKey) -> None:
         """Start a task that was claimed by a request whose reply got lost."""
@@ -626,12 +650,13 @@ class TaskLoop:
         is_held = task["status"] == "in_progress" and task["epoch"] == epoch
 
         def may_start() -> bool:
+            """Return whether the task is still ours and unstarted, and a slot is free. Waiting jobs use no slot."""
             working = sum(not running.job.awaited for running in self._jobs.values())
-            return is_held and key in self._not_running and working < self._concurrency and not self.is_stopping
+            return is_held and key in self._held_not_running and working < self._concurrency and not self.is_stopping
 
         if may_start():
             # A failover could undo a claim that no replica has yet. Only writes wait for the replicas, so make one.
-            report: dict[str, Any] = {"id": id_, "epoch": epoch, "progress": 0, **self._instance}
+            report: dict[str, Any] = {"id": id_, "epoch": epoch, "progress": 0, **self._instance_params}
             await self._client.call("task.report", timeout_s=HEARTBEAT_TIMEOUT_S, **report)
         if may_start():  # again, because the state may have changed during the call
             log.info("%s was claimed by a request whose reply got lost", id_)

@@ -116,6 +116,7 @@ def _find_plain_types(hint: Any) -> tuple[Any, ...]:
 
 
 def _make_decoders(hint: Any) -> list[msgspec.json.Decoder[Any]]:
+    """Return a decoder for an annotation, or one for each member of a union that msgspec cannot decode as a whole."""
     try:
         return [msgspec.json.Decoder(hint, dec_hook=_decode_other)]
     except TypeError:  # msgspec refuses unions whose members look alike in JSON

@@ -43,9 +43,9 @@ NOT_RUNNING = ("stopped", "tracing-stop", "zombie")
 
 def watch(settings: "WatchdogSettings") -> None:
     """Watch the worker until it stops, dies, or stays blocked for too long after losing a task."""
-    silent_s = 0.0
-    end_at_s = float("inf")
-    held = set[str]()
+    silent_s = 0.0  # the time since the worker's last byte
+    end_at_s = float("inf")  # the value of `silent_s` at which to give up on the worker
+    held = set[str]()  # all tasks that the worker has held during this silence
     status = ""
     while _exists(settings["pid"]) and status != "zombie":  # a forked child of a dead worker keeps the pipe open
         has_input, _, _ = select([0], [], [], TICK_S)
@@ -80,6 +80,7 @@ def watch(settings: "WatchdogSettings") -> None:
 
 def _cover_for_blocked_worker(settings: "WatchdogSettings", silent_s: float) -> set[str] | None:
     """Warn and send a heartbeat when these are due. Return the ids of the worker's tasks, or None without a reply."""
+    # These comparisons are exact, because `silent_s` is a multiple of `TICK_S`, which is a power of two.
     if silent_s == WARN_S:
         _log("a function holds the interpreter lock or blocks the event loop; declare it with process=True")
     if silent_s % HEARTBEAT_EVERY_S != 0:
@@ -89,6 +90,7 @@ def _cover_for_blocked_worker(settings: "WatchdogSettings", silent_s: float) -> 
 
 
 def _report_death(settings: "WatchdogSettings") -> None:
+    """Kill a dead worker's pool processes, and unregister it, so that the server releases its tasks at once."""
     _kill_pool(settings["pool_mark"])
     if reply := _call(settings, "instance.unregister", died=True):
         _log(f"{settings['instance']} has died; released tasks: {', '.join(reply['released']) or 'none'}")

@@ -98,7 +98,7 @@ class Worker:
         if any(limit is not None and limit < 1 for limit in self._process_limits):
             raise ValueError("max_tasks_per_process and max_memory_per_process_mb must be at least 1, or None")
         self.name = name
-        self._owns_process = False
+        self._owns_process = False  # `run` was called in the main thread, so the worker may end the process
         self.roles = tuple(roles)
         self.from_members = tuple(from_members)
         self.concurrency = concurrency
