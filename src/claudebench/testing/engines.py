@@ -57,6 +57,8 @@ cluster-allow-replica-migration no
 
 
 class _ProcessGroup(AsyncExitStack, ABC):
+    """Processes that `async with` starts and stops together. A failed start stops those that already run."""
+
     async def __aenter__(self) -> Self:
         try:
             await self._start()
@@ -113,7 +115,7 @@ class ReplicatedStore(_ProcessGroup):
 
     async def settle(self) -> None:
         """Wait until all running nodes agree on their roles, and the replicas have what was written before."""
-        await eventually(self._agree)
+        await eventually(self._nodes_agree)
         offsets = {str(node.port): await _replication(node) for node in self._running}
 
         async def are_in_sync() -> bool:
@@ -139,7 +141,7 @@ class ReplicatedStore(_ProcessGroup):
     async def _find_primary(self, workspace: str) -> Store | None: ...
 
     @abstractmethod
-    async def _agree(self) -> bool: ...
+    async def _nodes_agree(self) -> bool: ...
 
 
 class _SentinelNode(Store):
@@ -178,6 +180,7 @@ class SentinelStore(ReplicatedStore):
         await node.start()
 
     async def _start(self) -> None:
+        """Start the first node as the primary, the others as its replicas, and then the Sentinels."""
         for node in self.nodes[1:]:
             node.config += f"replicaof 127.0.0.1 {self.nodes[0].port}\n"
         for node in self.nodes:
@@ -188,6 +191,7 @@ class SentinelStore(ReplicatedStore):
         await self.settle()
 
     async def _find_primary(self, workspace: str) -> Store | None:  # noqa: ARG002 - there is one for all
+        """Return the node that the Sentinels name as the primary, or None if it is not running."""
         epochs_and_ports = []
         for sentinel in (node for node in self.sentinels if node.is_running):
             epoch = _fields(await sentinel.command("SENTINEL", "MASTER", SERVICE))["config-epoch"]
@@ -197,11 +201,13 @@ class SentinelStore(ReplicatedStore):
         return next((node for node in self._running if node.port == max(epochs_and_ports)[1]), None)
 
     async def _has_replicas(self, primary: Store) -> bool:
+        """Return whether all other running nodes are online replicas of this primary."""
         replication = await _replication(primary)
         online = [line for line in replication.values() if "state=online" in line]
         return len(online) == len(self._running) - 1
 
-    async def _agree(self) -> bool:
+    async def _nodes_agree(self) -> bool:
+        """Return whether each running Sentinel sees the same healthy primary, all replicas and both other Sentinels."""
         primary = await self.primary()
         for sentinel in (node for node in self.sentinels if node.is_running):
             view = _fields(await sentinel.command("SENTINEL", "MASTER", SERVICE))
@@ -268,6 +274,7 @@ class ClusterStore(ReplicatedStore):
             await node.command("CLUSTER", "SETSLOT", slot, "NODE", target_id)
 
     async def _start(self) -> None:
+        """Start and connect the nodes. The first ones share the slots evenly, and the rest become their replicas."""
         for n, node in enumerate(self.nodes):
             await self.enter_async_context(node)
             await node.command("CLUSTER", "SET-CONFIG-EPOCH", n + 1)
@@ -283,6 +290,7 @@ class ClusterStore(ReplicatedStore):
         await self.settle()
 
     async def _find_primary(self, workspace: str) -> Store | None:
+        """Return the running node that owns a workspace's slot. If several claim it, the highest epoch wins."""
         slot = await self._running[0].command("CLUSTER", "KEYSLOT", workspace)
         owners = {}
         for node in self._running:
@@ -292,7 +300,8 @@ class ClusterStore(ReplicatedStore):
                 owners[myself.epoch] = node
         return owners[max(owners)] if owners else None
 
-    async def _agree(self) -> bool:
+    async def _nodes_agree(self) -> bool:
+        """Return whether all running nodes report a healthy Cluster with the same members, roles and slots."""
         views = set()
         for node in self._running:
             rows = [row for row in await _cluster_nodes(node) if row.flags.isdisjoint({"fail", "fail?"})]

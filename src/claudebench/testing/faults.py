@@ -101,7 +101,7 @@ class Clock:
     """
 
     def __init__(self, path: Path) -> None:
-        """Create a clock that is correct. `path` is the file that has its error.
+        """Create a clock that shows the real time. Its offset in seconds is kept in the file `path`.
 
         Raises:
             FaultUnavailable: libfaketime is not installed.
@@ -145,8 +145,8 @@ class Link:
         self.target = target
         self.port = 0
         self._delay_s = 0.0
-        self._open = {"requests": asyncio.Event(), "replies": asyncio.Event()}
-        for gate in self._open.values():
+        self._gates = {"requests": asyncio.Event(), "replies": asyncio.Event()}  # set while data may pass
+        for gate in self._gates.values():
             gate.set()
         self._writers: set[asyncio.StreamWriter] = set()
 
@@ -159,7 +159,7 @@ class Link:
         self._server.close()
         for writer in self._writers:
             writer.transport.abort()
-        for gate in self._open.values():
+        for gate in self._gates.values():
             gate.set()
 
     @property
@@ -170,7 +170,7 @@ class Link:
     @asynccontextmanager
     async def cut(self, direction: Direction = "both") -> AsyncIterator[None]:
         """Let no data pass in a direction during the block. Connections stay open, and new ones get no reply."""
-        gates = [gate for name, gate in self._open.items() if direction in (name, "both")]
+        gates = [gate for name, gate in self._gates.items() if direction in (name, "both")]
         for gate in gates:
             gate.clear()
         try:
@@ -189,10 +189,11 @@ class Link:
             self._delay_s = 0.0
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Connect a new client to the target port, and copy data both ways until the connection ends."""
         writers = [writer]
         self._writers.add(writer)
         try:
-            await self._open["requests"].wait()
+            await self._gates["requests"].wait()
             target_reader, target_writer = await asyncio.open_connection("127.0.0.1", self.target)
             writers.append(target_writer)
             if target_writer.get_extra_info("sockname") == target_writer.get_extra_info("peername"):
@@ -209,10 +210,11 @@ class Link:
                 self._writers.discard(stream)
 
     async def _copy(self, direction: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Copy one direction of a connection. While it is cut, both its data and its close are held back."""
         while data := await reader.read(CHUNK_BYTES):
-            await self._open[direction].wait()
+            await self._gates[direction].wait()
             await asyncio.sleep(self._delay_s)
             writer.write(data)
             await writer.drain()
-        await self._open[direction].wait()
+        await self._gates[direction].wait()
         writer.close()

@@ -32,12 +32,14 @@ def run_worker(claudebench_server: Server, monkeypatch: pytest.MonkeyPatch) -> I
     monkeypatch.delenv(address.TOKEN_FILE_VARIABLE, raising=False)
 
     def run(worker: Worker) -> None:
+        """Replace the worker's cached clients by ones for the test server, and run it in a thread."""
         private = Worker()  # takes its connection from the variables set above
         stop = Event()
         for name in ("client", "async_client"):
             monkeypatch.setitem(vars(worker), name, stack.enter_context(closing(getattr(private, name))))
         monkeypatch.setitem(vars(worker), "_connection", private._connection)  # noqa: SLF001 - of this project
         thread = stack.enter_context(ThreadPoolExecutor(1))
+        # Callbacks run in reverse order: set `stop`, then wait for the thread and raise its error.
         stack.callback(thread.submit(asyncio.run, _run_until(worker, stop)).result)
         stack.callback(stop.set)
 

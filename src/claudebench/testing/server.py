@@ -74,7 +74,8 @@ class Server:
 
     The user's own settings do not apply to it, except for the variable `CLAUDEBENCH_PROCESSES`.
 
-    `launcher` starts the process if it can, unless the server is `fresh`.
+    A test suite can set the class attribute `launcher` to start servers faster, for example by forking a process
+    that has already imported ClaudeBench. By default, each server is a new Python interpreter.
     """
 
     launcher: ClassVar[Launcher | None] = None
@@ -88,16 +89,20 @@ class Server:
         fresh: bool = False,
         program: Sequence[str] = (),
     ) -> None:
-        """Configure a server. `options` are further arguments of `claudebench up`.
+        """Configure a server without starting it.
 
-        `fresh` starts a new Python interpreter, as `claudebench up` in a terminal does. `program` is the command that
-        runs `claudebench` [default: this Python].
+        Args:
+            data_dir: its data directory. Its log, rules file and user settings are in the parent directory.
+            options: further arguments of `claudebench up`.
+            env: further environment variables.
+            fresh: always start a new Python interpreter, even if a `launcher` is set.
+            program: the command that runs `claudebench` [default: this Python]. It implies `fresh`.
         """
         self.data_dir = data_dir
         self.fresh = fresh or bool(program)
         self.program = program or (sys.executable, "-P", "-m", "claudebench")
-        self.port = 0
-        self.ready_info: dict[str, Any] = {}
+        self.port = 0  # the first start takes a free port, and restarts reuse it
+        self.ready_info: dict[str, Any] = {}  # the JSON line that the server prints when it is ready
         self.process: ServerProcess
         self.options = options
         rules_file = str(data_dir.parent / "rules.toml")
