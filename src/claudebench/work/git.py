@@ -46,7 +46,11 @@ class MergedTree(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Git:
-    """Runs git in a directory. `options` come before the subcommand. `locks` stay open until git has ended."""
+    """Runs git in a directory. `options` come before the subcommand.
+
+    `locks` are descriptors of locked files. Git inherits them, so the locks last until git ends, even if the worker
+    dies.
+    """
 
     directory: Path
     options: tuple[str, ...] = ()

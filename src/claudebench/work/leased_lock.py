@@ -73,6 +73,7 @@ class LeasedLock:
         await self._call("release", term=self.term, timeout_s=RELEASE_WITHIN_S)
 
     async def _acquire_or_renew(self, **options: Any) -> dict[str, Any]:
+        """Request the lock without waiting, and return its state. This sets `until_s`, valid only if `held`."""
         sent_s = monotonic()
         state: dict[str, Any] = await self._call("acquire", leaseMs=self._lease_ms, **options)
         self.until_s = sent_s + self._lease_ms / 1000

@@ -233,6 +233,10 @@ class Reviewer:
             item.usage = rows.get(item.id, {})
 
     def _require_rejectable(self, task_id: str, status: str, *, awaits_merge: bool) -> None:
+        """Raise unless the task has ended and the caller may change it. This runs before anything is reverted.
+
+        `awaits_merge` means that its commit is on the landing branch, but not yet in the user's branch.
+        """
         # A task can be cancelled, or time out, just after its change has landed.
         ended_after_landing = awaits_merge and status in {"cancelled", "failed"}
         if status != "completed" and not ended_after_landing:
@@ -253,6 +257,7 @@ class Reviewer:
         return dependents
 
     def _comment_and_retry(self, task: dict[str, Any], reason: str) -> None:
+        """Add the reason as a comment, unless an interrupted rejection already has, and retry the task."""
         text = f"The change was rejected in review, and is reverted: {reason}"
         comments = task.get("comments", ())
         has_comment = any(comment["text"] == text and comment["at"] >= task["completedAt"] for comment in comments)

@@ -154,7 +154,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             types=list(plan.types),
             from_members=list(plan.from_members),
         )
-        loop.is_patient = plan.worktrees is not None
+        loop.is_patient = plan.worktrees is not None  # with `until_empty`, also wait for tasks that will be ready soon
 
         if not plan.until_empty:
             reporter.waiting(client.workspace_url)
@@ -176,11 +176,13 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             return not reporter.failures and not programs.pool.reasons
         if await loop.count_unfinished():
             return False
+        # The run has succeeded unless a task has failed since it began.
         last_failure = await _find_last_failure(client)
         return last_failure is None or last_failure == failure_before_run
 
 
 def _create_program_runner(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> ProgramRunner:
+    """Create the runner of the plan's programs. Budgets apply only with coding agents or a merge queue."""
     pool = ProgramPool(plan.programs, client, reporter.announce)
     budgets = None
     if plan.worktrees or plan.agent_names:

@@ -41,7 +41,8 @@ if TYPE_CHECKING:
 ROUNDS_MAX = 3  # failed rounds after which the task fails; a new conflict does not count
 CONFLICTS_MAX = 20  # in one attempt; then the task lets the others finish first
 CONFLICT_DELAY_S = 60
-REPAIR_CHECK_S = (10.0, 600.0)  # the first and the longest time between two checks of a paused queue
+REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
+REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
 OUTPUT_LINES_SHOWN = 15
 NAMES_SHOWN = 5
@@ -63,7 +64,7 @@ class MergeQueueRunner:
     worktrees: Worktrees
     merge_queue: MergeQueue
     on_event: Callable[[Job, str, str], None]
-    _failed_repairs: int = 0
+    _failed_repairs: int = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
 
     async def run(self, job: Job) -> dict[str, Any]:
         """Work on a task until its change has landed, and return the task's result.
@@ -84,6 +85,7 @@ class MergeQueueRunner:
         if change.commit:
             suffix = "" if change.check.state == "passed" else "  unchecked"
             self.on_event(job, "landed", f"{job.text}  +{change.added} -{change.deleted}{suffix}")
+        # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `isSplit`.
         if parts := _planned_parts(job):
             if not job.task.get("isSplit"):
                 raise SplitTask(parts)
@@ -115,7 +117,7 @@ class MergeQueueRunner:
         while True:
             # A new commit may be the fix. Other fixes, such as a restarted database, are only found by retrying.
             self._failed_repairs += 1
-            delay_s = doubled_s(*REPAIR_CHECK_S, self._failed_repairs)
+            delay_s = doubled_s(REPAIR_CHECK_FIRST_S, REPAIR_CHECK_MAX_S, self._failed_repairs)
             tips = await self._wait_for_new_commit(tips, timeout_s=delay_s)
             with suppress(MergeQueuePaused, GitError):
                 await self.merge_queue.verify()
@@ -131,6 +133,7 @@ class MergeQueueRunner:
             await asyncio.sleep(REF_POLL_S)
 
     async def _read_tips(self) -> str:
+        """Return a text that changes whenever the local target branch or landing branch moves."""
         target = self.worktrees.project.target
         return await self.worktrees.checkout.git.run("for-each-ref", f"refs/heads/{target}", f"refs/heads/{LANDED}")
 
@@ -294,6 +297,7 @@ class MergeQueueRunner:
             self.programs.pool.pause(program, str(error))
             return None
 
+        # `guarded` means that one of the agent's hooks has reached the server during this run.
         ended_normally = ending.code == 0 and not ending.is_over_budget
         if program.has_hooks and ended_normally and not ending.report["guarded"]:
             self.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
@@ -321,6 +325,7 @@ class MergeQueueRunner:
     async def _clean_up(self, job: Job, worktree: Worktree, change: CodeChange) -> None:
         """Store the final change with the task. Remove the worktree, unless it has something that did not land."""
         change.agent = worktree.state.agent
+        # `is_landing` is set just before this worktree's change lands. Without it, the commit is another attempt's.
         landed_from_elsewhere = change.commit and not worktree.state.is_landing
         leftovers = ["another change for this task"] if landed_from_elsewhere else await worktree.remove()
         if leftovers:
@@ -350,6 +355,7 @@ async def _read_task(programs: ProgramRunner, job: Job, state: RoundState) -> di
     worker_member = member_of(job.task.get("assignedTo", ""))
     trusted_members = {worker_member, task.get("member", "")}
     if "comments" in task:
+        # `guest` names the colleague who wrote a comment on another member's task. Other comments lack it.
         trusted_guests = {None, worker_member or OWNER}
         task["comments"] = [comment for comment in task["comments"] if comment.get("guest") in trusted_guests]
     task["dependencies"] = []

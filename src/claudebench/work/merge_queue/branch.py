@@ -76,8 +76,9 @@ class MergeQueue:
         self._shared_lock = shared_lock or nullcontext
         self._git = Git(checkout.top, OPTIONS)
         self._refs = LandingRefs(self._git, checkout.common_dir, self._project)
-        self._commands = self._project.setup, self._project.check
+        self._setup_and_check = self._project.setup, self._project.check
         self._synced_tips: Tips | None = None  # the last tips at which the landing branch contained the target
+        # The last result of `_read_history`, and the tip up to which it was read.
         self._cached_tip = ""
         self._cached_history: list[LoggedCommit] = []
 
@@ -87,16 +88,16 @@ class MergeQueue:
         if await self._contains_target(tips):
             self._synced_tips = tips
             return tips.landed
-        async with self._turn():
+        async with self._exclusive_turn():
             tips, _ = await self._merge_target()
             return tips.landed
 
     async def verify(self) -> CheckResult:
         """Run the check on the tip, and make sure that a commit can be signed and the branch is free to move."""
-        async with self._turn():
+        async with self._exclusive_turn():
             tips, check = await self._merge_target()
-            await self._refs.require_free()
-            await self._refs.require_shared(tips)
+            await self._refs.require_not_checked_out()
+            await self._refs.require_pushed(tips)
             await self._commit(f"{tips.landed}^{{tree}}", [], "test")  # only to find out whether signing works
             if check is None:
                 check = await self._require_pass(tips.landed, LANDED)
@@ -129,7 +130,7 @@ class MergeQueue:
         message = f"{_subject(task['text']) or task['id']}\n\n{_sanitize(summary)}".strip()
         message += f"\n\nTask: {task['id']}\nTask-Created: {task['createdAt']}"
         on_step("waits for its turn to land")
-        async with self._turn():
+        async with self._exclusive_turn():
             while True:  # repeats if someone else moves the branch during the check
                 tips, _ = await self._merge_target()
                 if existing := await self._find(task, tips.landed):
@@ -149,11 +150,12 @@ class MergeQueue:
         Raises:
             NotFound: the task has never landed here.
         """
-        async with self._turn():
+        async with self._exclusive_turn():
             while True:
                 tips = await self._refs.read()
                 commit = await self._find(task, tips.landed)
                 if not commit:
+                    # `_find` has just filled the cache. If the task appears there, it has already been reverted.
                     if any(_belongs_to(earlier, task) for earlier in self._cached_history):
                         return Landing("unchanged", tips.landed, CodeChange(), [])
                     raise NotFound(f"{task['id']} has no commit on {LANDED} in this repository.")
@@ -201,6 +203,7 @@ class MergeQueue:
         if not tips.both_exist or await self._tree(tips.landed) == await self._tree(tips.target):
             return []
         comparison = await self._compare(tips)
+        # A mark identifies a commit. If the reverted commit is itself unmerged, the target never had its work.
         unmerged_marks = {mark for commit in comparison.pending for mark in commit.marks}
         return [
             commit.trailers["Task-Rejected"]
@@ -237,7 +240,7 @@ class MergeQueue:
         Raises:
             Conflict: uncommitted work is in the way, or the local target has commits that the remote lacks.
         """
-        async with self._turn():
+        async with self._exclusive_turn():
             tips, _ = await self._merge_target()
             local_target = await self._git.resolve(f"refs/heads/{self._project.target}")
             landed_tree = await self._tree(tips.landed)
@@ -256,13 +259,13 @@ class MergeQueue:
             return len(unreverted(comparison.pending))
 
     @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
+    async def _exclusive_turn(self) -> AsyncIterator[None]:
         """Wait for exclusive use of the merge queue: first among this machine's processes, then among machines."""
-        async with queue_up(self._refs.folder / "queue"), self._shared_lock():
+        async with queue_up(self._refs.state_dir / "queue"), self._shared_lock():
             yield
 
     async def _compare(self, tips: Tips) -> Comparison:
-        return await compare(self._git, tips.landed, tips.target, self._refs.target)
+        return await compare(self._git, tips.landed, tips.target, self._refs.target_ref)
 
     async def _contains_target(self, tips: Tips) -> bool:
         """Return whether the landing branch exists and is up to date with the target."""
@@ -335,7 +338,7 @@ class MergeQueue:
         await confirm()
         if not await self._refs.swap(tip, commit):
             return None
-        if self._synced_tips == tips:
+        if self._synced_tips == tips:  # the new commit contains the target too, so skip the next comparison
             self._synced_tips = Tips(commit, tips.target)
         change.commit = commit
         return Landing("landed", tip, change, [])
@@ -369,7 +372,11 @@ class MergeQueue:
                 return self._synced_tips, check
 
     async def _commit_merge(self, tips: Tips, merged: MergedTree, settled: list[str]) -> str:
-        """Return a merge commit of the target and the landing branch, or pause the merge queue if they conflict."""
+        """Return a merge commit of the target and the landing branch, or pause the merge queue if they conflict.
+
+        `settled` has the landed commits that the target has copied or dropped. The message lists them, so that later
+        comparisons skip them. No branch moves.
+        """
         message = f"Merge branch '{LANDED}'\n\n"
         message += "".join(f"Task-Settled: {commit_id}\n" for commit_id in settled)
         message += self._trailers(tips.target, is_checked=not merged.conflicts)
@@ -441,17 +448,21 @@ class MergeQueue:
         """Run the check on a commit. If it passes, record the commit's tree for `_has_passed`."""
         result = await self._worktrees.run_check(commit)
         if result.state == "passed":
-            (self._refs.folder / "passed").write_bytes(msgspec.json.encode((tree, self._commands)))
+            (self._refs.state_dir / "passed").write_bytes(msgspec.json.encode((tree, self._setup_and_check)))
         return result
 
     def _has_passed(self, tree: str) -> bool:
         """Return whether the last successful check on this machine had this tree, and the current commands."""
-        file = self._refs.folder / "passed"
-        return file.exists() and file.read_bytes() == msgspec.json.encode((tree, self._commands))
+        file = self._refs.state_dir / "passed"
+        return file.exists() and file.read_bytes() == msgspec.json.encode((tree, self._setup_and_check))
 
     async def _require_pass(self, commit: str, name: str) -> CheckResult:
-        """Run the check on a commit that has no new change, and pause the merge queue if it fails."""
-        (self._refs.folder / "passed").unlink(missing_ok=True)
+        """Run the check on a commit that has no new change, and pause the merge queue if it fails.
+
+        The record of the last successful check is deleted first, so that it cannot outlive a failure. `name` describes
+        the commit in the error message.
+        """
+        (self._refs.state_dir / "passed").unlink(missing_ok=True)
         result = await self._check(commit, await self._tree(commit))
         if result.state == "failed":
             raise MergeQueuePaused(

@@ -33,31 +33,34 @@ class WorkerBudgets:
     def __init__(self, client: AsyncClient, pool: ProgramPool, amount: Amount | None, next_step: str) -> None:
         self._client = client
         self._pool = pool
-        self._amount = amount
+        self._run_budget = amount
         self._next_step = next_step
-        self._used = Counter(dict.fromkeys(COUNTS, 0))
-        self._charged: Counter[str] = Counter()  # the usage since the user last allowed the amount
-        self._seen: dict[str, Counter[str]] = {}  # each task's usage when it was last read
+        self._run_usage = Counter(dict.fromkeys(COUNTS, 0))
+        self._charged: Counter[str] = Counter()  # what counts against the run's budget; cleared when the user resumes
+        self._usage_by_task: dict[str, Counter[str]] = {}  # each task's usage when it was last read
 
     async def count(self, *ids: str) -> dict[str, Any]:
-        """Read the usage of these tasks (default: the latest ones). Return the run's total as a `usage.list` row."""
-        ids = ids or tuple(self._seen)[-TASKS_MAX:]
+        """Read the usage of these tasks (default: the latest ones). Return the run's total as a `usage.list` row.
+
+        What the tasks have used since their last reading is charged to this run's budget.
+        """
+        ids = ids or tuple(self._usage_by_task)[-TASKS_MAX:]
         reply = await self._call("usage.list", by=["task"], tasks=ids) if ids else {}
         if not reply:
-            return dict(self._used)
+            return dict(self._run_usage)
         rows = {row["group"]["task"]: row for row in reply["rows"]}
         for task_id in ids:
             row = rows.get(task_id, {})
             current = Counter({name: row.get(name, 0) for name in COUNTS})
             # The first reading is the baseline, because a task can have usage from before this run.
-            increase = current - self._seen.setdefault(task_id, current)
-            is_first_unpriced = increase["unpriced"] and not self._used["unpriced"]
-            if is_first_unpriced and self._amount and self._amount.is_dollars:
+            increase = current - self._usage_by_task.setdefault(task_id, current)
+            is_first_unpriced = increase["unpriced"] and not self._run_usage["unpriced"]
+            if is_first_unpriced and self._run_budget and self._run_budget.is_dollars:
                 log.warning("a model has no price, so the budget of this run omits it; see: claudebench doctor")
-            self._seen[task_id].update(increase)
-            self._used.update(increase)
+            self._usage_by_task[task_id].update(increase)
+            self._run_usage.update(increase)
             self._charged.update(increase)
-        return {**self._used, "unknown": reply["total"]["unknown"]}
+        return {**self._run_usage, "unknown": reply["total"]["unknown"]}
 
     async def find_reached(self, **params: str) -> dict[str, Any] | None:
         """Return the daily budget or the budget of `taskId` if it is used up, or else None."""
@@ -70,16 +73,16 @@ class WorkerBudgets:
             AskUser: the task's budget is used up.
             Paused: the daily budget or this run's budget is used up. The worker stops claiming tasks.
         """
-        task_ids = [*self._seen, job.id]
+        task_ids = [*self._usage_by_task, job.id]
         await self.count(*task_ids[-TASKS_MAX:])
         if reached := await self.find_reached(taskId=job.id):
             reason = f"{reached['notice']}; to continue, type: {reached['nextStep']}"
-            if reached["id"] == job.id:
+            if reached["id"] == job.id:  # a task's budget has the task's id
                 raise AskUser(reason, "budget")
-            self._pool.pause_queue(reason, self._wait_for_day)
+            self._pool.pause_queue(reason, self._wait_for_daily_budget)
             raise Paused("the queue is paused")
-        if self._is_used_up():
-            reason = f"the budget of this run is used up; to allow another {self._amount}, type: {self._next_step}"
+        if self._is_run_budget_used_up():
+            reason = f"the budget of this run is used up; to allow another {self._run_budget}, type: {self._next_step}"
             self._pool.pause_queue(reason, until=wait_forever, on_resume=self._charged.clear)
             raise Paused("the queue is paused")
 
@@ -89,9 +92,9 @@ class WorkerBudgets:
         For a budget of the server, this waits until a tool call is denied, so that the agent can still leave notes.
         """
         began_s = monotonic()
-        while not self._is_used_up():
+        while not self._is_run_budget_used_up():
             await asyncio.sleep(POLL_S)
-            if self._amount:
+            if self._run_budget:
                 await self.count(job.id)
             if await self.find_reached(taskId=job.id):
                 within_ms = round((monotonic() - began_s) * 1000)
@@ -102,13 +105,14 @@ class WorkerBudgets:
             ending.is_over_budget = True
             limit.reschedule(0)
 
-    def _is_used_up(self) -> bool:
-        if not self._amount:
+    def _is_run_budget_used_up(self) -> bool:
+        if not self._run_budget:
             return False
-        unit = "microdollars" if self._amount.is_dollars else "total"
-        return self._charged[unit] >= self._amount.value
+        unit = "microdollars" if self._run_budget.is_dollars else "total"
+        return self._charged[unit] >= self._run_budget.value
 
-    async def _wait_for_day(self) -> None:
+    async def _wait_for_daily_budget(self) -> None:
+        """Wait until the daily budget allows work again, because a new day has begun or the user has raised it."""
         while await self.find_reached():  # noqa: ASYNC110 - a new day sends no event
             await asyncio.sleep(POLL_S)
 

@@ -35,11 +35,15 @@ REASON_MAX = 2_000  # characters
 AT_ONCE_S = 10.0  # a failure within this time suggests a broken program rather than a hard task
 FAILURES_MAX = 5  # such failures in a row pause the program
 PROBE_S = 60.0  # a probe that runs for this long has succeeded
-FAILING_PAUSE_S = (0.25, 120.0)  # the first and the longest
-LIMIT_PAUSE_S = (60.0, 1800.0)  # if the time of the reset is unknown
-PATIENCE_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
-RESET_RANGE_S = (-600.0, 8 * 86_400.0)  # from now; a reset time outside this range counts as unknown
-DELAY_S = 30.0  # the least delay of a task that is released because its program keeps failing
+FAILING_PAUSE_FIRST_S = 0.25
+FAILING_PAUSE_MAX_S = 120.0
+LIMIT_PAUSE_FIRST_S = 60.0  # after a usage limit whose reset time is unknown
+LIMIT_PAUSE_MAX_S = 1800.0
+AWAITED_PAUSE_MAX_S = 10.0  # `--until-empty` does not wait for a longer pause without a known end
+# A reset time that lies further in the past or in the future counts as unknown.
+RESET_PAST_MAX_S = 600.0
+RESET_FUTURE_MAX_S = 8 * 86_400.0
+RELEASE_DELAY_MIN_S = 30.0  # the least delay of a task that is released because its program keeps failing
 DAY_S = 86_400
 TRY_LATER = 75  # the exit code with which a program releases its task
 
@@ -82,22 +86,22 @@ class ProgramPool:
         self._states = {program: ProgramState(program) for program in programs}
         self._client = client
         self._on_event = on_event
-        self._loop: TaskLoop | None = None
-        self._queue_reason = ""
-        self._queue_pause: asyncio.Future[None] | None = None
+        self._task_loop: TaskLoop | None = None  # set by `control`
+        self._queue_pause_reason = ""  # why no program may run, such as a used-up budget; '' if they may
+        self._queue_pause_task: asyncio.Future[None] | None = None  # waits for the end of that pause
         self._on_resume: Callable[[], object] = lambda: None
 
     @property
     def reasons(self) -> list[str]:
         """A sentence for each pause in force."""
-        reasons = [self._queue_reason, *(state.reason for state in self._states.values())]
+        reasons = [self._queue_pause_reason, *(state.reason for state in self._states.values())]
         return [reason for reason in reasons if reason]
 
     @asynccontextmanager
     async def control(self, loop: TaskLoop) -> AsyncIterator[None]:
         """Limit the claims of a loop to what can run, and show the pauses on the server."""
-        self._loop = loop
-        self._throttle()
+        self._task_loop = loop
+        self._update_claim_limit()
         clock = asyncio.create_task(self._follow_clock())
         publisher = asyncio.create_task(self._publish(loop.instance_id))
         try:
@@ -105,21 +109,23 @@ class ProgramPool:
         finally:
             clock.cancel()
             publisher.cancel()
-            if self._queue_pause:
-                self._queue_pause.cancel()
+            if self._queue_pause_task:
+                self._queue_pause_task.cancel()
 
     @contextmanager
     def use(self, preferred: str = "") -> Iterator[Program]:
         """Yield a program for one run: the preferred one unless it is paused, or else the least busy one.
 
+        If the program's pause has just run out, this run is its probe, and no other run gets the program meanwhile.
+
         Raises:
             Paused: all programs are paused, or the queue is.
         """
         usable = [state for state in self._states.values() if not state.is_waiting and not state.probe_began]
-        if self._queue_reason or not usable:
-            delay_s = 0 if self._queue_reason else min(state.delay_s for state in self._states.values())
-            if delay_s and self._loop:
-                self._loop.is_patient = True  # the worker has delayed the task, so it must not end without it
+        if self._queue_pause_reason or not usable:
+            delay_s = 0 if self._queue_pause_reason else min(state.delay_s for state in self._states.values())
+            if delay_s and self._task_loop:
+                self._task_loop.is_patient = True  # the worker has delayed the task, so it must not end without it
             raise Paused("; ".join(self.reasons), delay_s)
         matching = [state for state in usable if state.program.name == preferred]
         state = min(matching or usable, key=lambda candidate: candidate.runs)
@@ -146,7 +152,7 @@ class ProgramPool:
             if not state.is_waiting:  # or else the run began before the pause
                 self._resume(state)
             return False
-        if state.reason:
+        if state.reason:  # it was already paused, so the program is the likely cause
             self._pause_with_backoff(state, state.reason if state.is_waiting else _describe_failures(program, ending))
             return True
         if job.attempt == 1:  # retries do not count: at the end of a queue, only the bad tasks are left
@@ -163,14 +169,14 @@ class ProgramPool:
         self, reason: str, until: Callable[[], Awaitable[object]], on_resume: Callable[[], object] = lambda: None
     ) -> None:
         """Claim nothing until `until()` returns or the user ends the pause. Then call `on_resume`."""
-        if reason != self._queue_reason:
+        if reason != self._queue_pause_reason:
             self._on_event("paused", reason)
-        self._queue_reason = reason
+        self._queue_pause_reason = reason
         self._on_resume = on_resume
-        if self._queue_pause:
-            self._queue_pause.cancel()
-        self._queue_pause = asyncio.create_task(self._wait_for_queue(until))
-        self._throttle()
+        if self._queue_pause_task:
+            self._queue_pause_task.cancel()
+        self._queue_pause_task = asyncio.create_task(self._wait_for_queue(until))
+        self._update_claim_limit()
 
     async def _wait_for_queue(self, until: Callable[[], Awaitable[object]]) -> None:
         try:
@@ -181,19 +187,19 @@ class ProgramPool:
             self._resume_queue()
 
     def _resume_queue(self) -> None:
-        if self._queue_pause:
-            self._queue_pause.cancel()
-            self._queue_reason = ""
-            self._queue_pause = None
+        """End the pause that `pause_queue` began, if there is one, and let the worker claim tasks again."""
+        if self._queue_pause_task:
+            self._queue_pause_task.cancel()
+            self._queue_pause_reason = ""
+            self._queue_pause_task = None
             self._on_resume()
             self._on_event("resumed", "the queue continues")
-            self._throttle()
+            self._update_claim_limit()
 
     def _pause_for_limit(self, state: ProgramState, resets_at: float) -> None:
         """Pause a program until its usage limit resets. Without a plausible future reset time, use a backoff."""
         now = time()
-        earliest_s, latest_s = RESET_RANGE_S
-        is_known = earliest_s < resets_at - now < latest_s
+        is_known = -RESET_PAST_MAX_S < resets_at - now < RESET_FUTURE_MAX_S
         is_in_future = is_known and resets_at > now
         extends_pause = is_in_future and resets_at > state.until
         if state.is_waiting and not extends_pause:
@@ -203,23 +209,25 @@ class ProgramPool:
             state.until = resets_at
         else:
             state.pauses += 1
-            state.until = now + doubled_s(*LIMIT_PAUSE_S, state.pauses)
+            state.until = now + doubled_s(LIMIT_PAUSE_FIRST_S, LIMIT_PAUSE_MAX_S, state.pauses)
         state.delay_s = 0
         state.is_awaited = is_known
         end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
         self._set_paused(state, f"{state.program.name} has reached its usage limit, paused until {end}")
 
     def _pause_with_backoff(self, state: ProgramState, reason: str) -> None:
+        """Pause a failing program, for twice as long as the last time. A pause that has not run out is unchanged."""
         if not state.is_waiting:
             state.pauses += 1
-            pause_s = doubled_s(*FAILING_PAUSE_S, state.pauses)
+            pause_s = doubled_s(FAILING_PAUSE_FIRST_S, FAILING_PAUSE_MAX_S, state.pauses)
             state.until = time() + pause_s
-            state.is_awaited = pause_s < PATIENCE_S
-            state.delay_s = DELAY_S + 4 * pause_s  # the task may be at fault, so the next probes get other tasks
+            state.is_awaited = pause_s < AWAITED_PAUSE_MAX_S
+            # The task may be at fault, so the next probes get other tasks.
+            state.delay_s = RELEASE_DELAY_MIN_S + 4 * pause_s
             self._set_paused(state, reason)
 
     def _set_paused(self, state: ProgramState, reason: str) -> None:
-        """Mark a program as paused, and report the reason if it is new."""
+        """Mark a program as paused, report the reason if it is new, and adjust how many tasks the worker claims."""
         if reason != state.reason:
             state.reason = reason
             message = reason
@@ -227,29 +235,30 @@ class ProgramPool:
                 verb = "continues" if len(active) == 1 else "continue"
                 message += f"; {join_names(active)} {verb}"
             self._on_event("paused", message)
-        self._throttle()
+        self._update_claim_limit()
 
     def _resume(self, state: ProgramState) -> None:
+        """End a program's pause, if it has one: reset its circuit breaker, report that, and allow claims again."""
         if state.reason:
             state.reason = ""
             state.failures = 0
             state.pauses = 0
             state.probe_began = 0
             self._on_event("resumed", f"{state.program.name} continues")
-            self._throttle()
+            self._update_claim_limit()
 
-    def _throttle(self) -> None:
+    def _update_claim_limit(self) -> None:
         """Limit the loop's claims: none while the queue is paused, and only probes while all programs are paused."""
-        if not self._loop:
+        if not self._task_loop:
             return
         states = self._states.values()
-        if self._queue_reason:
-            self._loop.throttle(0, is_awaited=False)
+        if self._queue_pause_reason:
+            self._task_loop.throttle(0, is_awaited=False)
         elif all(state.reason for state in states):
             ready_for_probe = [state for state in states if not state.is_waiting]
-            self._loop.throttle(len(ready_for_probe), is_awaited=any(state.is_awaited for state in states))
+            self._task_loop.throttle(len(ready_for_probe), is_awaited=any(state.is_awaited for state in states))
         else:
-            self._loop.throttle(None)
+            self._task_loop.throttle(None)
 
     async def _follow_clock(self) -> None:
         """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""
@@ -258,14 +267,14 @@ class ProgramPool:
             for state in self._states.values():
                 if state.probe_began and time() > state.probe_began + PROBE_S:
                     self._resume(state)
-            self._throttle()
+            self._update_claim_limit()
 
     async def _publish(self, instance_id: str) -> None:
         """Keep the pauses on the server up to date, and resume if the user has ended them there."""
         published: tuple[str, bool] | None = ("", True)  # the `reason` and `claims` on the server; None if unknown
         while True:
             await asyncio.sleep(PUBLISH_S)
-            claims = not self._queue_reason and not all(state.reason for state in self._states.values())
+            claims = not self._queue_pause_reason and not all(state.reason for state in self._states.values())
             reason = to_utf8("\n".join(self.reasons)[:REASON_MAX])
             with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
                 if (reason, claims) != published:

@@ -127,6 +127,7 @@ class ProgramRunner:
         Raises:
             Exception: as `run_once` and `require_success`, or `SplitTask`.
         """
+        # A task that was split into subtasks is claimed again only after all of them are completed.
         if job.task.get("isSplit"):
             return {"summary": PARTS_COMPLETED}
         while True:
@@ -172,6 +173,7 @@ class ProgramRunner:
         limit = asyncio.timeout(self.timeout_s)
 
         def read(line: str) -> str | None:
+            """Translate a line of output, and stop the program if the line shows a usage limit."""
             text = program.read(line, ending)
             if ending.limit_resets_at is not None and is_running and not limit.expired():
                 limit.reschedule(0)  # some agents would wait for the reset, and keep the task

@@ -37,21 +37,26 @@ class Supervisor:
     """The parent process of a program. It adopts the program's orphans, and ends them when the program ends."""
 
     def __init__(self, command: list[str]) -> None:
-        self._end_requests = 0
-        self._wakeups, wakeup = os.pipe()
+        """Install the signal handlers, and start the program."""
+        self._end_requests = 0  # the number of SIGTERMs received
+        self._wakeups, wakeup = os.pipe()  # each signal writes to this pipe, which wakes `select` in `run`
         os.set_blocking(wakeup, False)
         set_wakeup_fd(wakeup, warn_on_full_buffer=False)
         signal(SIGCHLD, lambda *_: None)
         signal(SIGTERM, self._ask_to_end)
         _set_process_option(PR_SET_CHILD_SUBREAPER, 1)  # this process becomes the parent of orphans
         self._pid = _start(command)
-        self._status: int | None = None
+        self._status: int | None = None  # the program's wait status; None while it runs
 
     def _ask_to_end(self, *_: object) -> None:
         self._end_requests += 1
 
     def run(self, worker_pipe: int) -> int:
-        """Wait until all processes have ended, and return the exit code of the program."""
+        """Wait until all processes have ended, and return the exit code of the program.
+
+        When the program ends or SIGTERM arrives, the remaining processes get SIGTERM, and SIGKILL after `END_WITHIN_S`.
+        A second SIGTERM, or the end of the worker, kills them at once.
+        """
         watched = [self._wakeups, worker_pipe]
         kill_at_s = NEVER
         while self._has_processes():

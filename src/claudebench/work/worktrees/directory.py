@@ -210,7 +210,10 @@ class WorktreeDirectory:
         return any(os.path.lexists(self.path / name / marker) for marker in CACHE_MARKERS)
 
     def is_from_setup(self, name: str) -> bool:
-        """Return whether the setup wrote a file, and it has not changed since."""
+        """Return whether the setup wrote a file, and it has not changed since.
+
+        The stamp (size and change time) is compared first, so that most files need not be read.
+        """
         stamp, _, digest = self.record.setup_files.get(name, "").partition(" ")
         if stamp == _stamp(self.path / name):
             return True

@@ -74,7 +74,7 @@ class Worktree:
         self.lock = files.lock
         self.is_new = not files.record.base
         self.state = files.record.state
-        self._changed_submodules: list[str] = []
+        self._changed_submodules: list[str] = []  # updated by each `_save_work`
 
     @property
     def base(self) -> str:
@@ -120,7 +120,10 @@ class Worktree:
         return snapshot
 
     async def update(self, tip: str) -> list[str]:
-        """Put the work on top of `tip`, and return the files with conflicts."""
+        """Put the work on top of `tip`, and return the files with conflicts.
+
+        The conflicts are left as markers in the files. The setup runs again if its inputs have changed.
+        """
         files = self._files
         base, work = await self._save_work()
         if base == tip:
@@ -201,7 +204,10 @@ class Worktree:
                 raise
 
     async def _save_work(self) -> Snapshot:
-        """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in."""
+        """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in.
+
+        Return that commit with the landed commit that it builds on. The two are equal if the task has changed nothing.
+        """
         files = self._files
         await self._repair_directory()
         head, branch_tip, merge_head = await asyncio.gather(
@@ -348,8 +354,8 @@ class Worktrees:
         self.checkout = checkout
         self.project = project
         self._prefix = prefix
-        self._folder = checkout.main.with_name(f"{checkout.main.name}.worktrees")
-        self._records = checkout.common_dir / RECORDS
+        self._worktrees_dir = checkout.main.with_name(f"{checkout.main.name}.worktrees")
+        self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
 
     @asynccontextmanager
     async def check_out(
@@ -383,7 +389,7 @@ class Worktrees:
             return CheckResult("unchecked")
         async with self._lock("check", branch="", created_at="") as files:
             if not files:
-                raise GitError(f"{self._folder / 'check'} is needed for the check; move it away")
+                raise GitError(f"{self._worktrees_dir / 'check'} is needed for the check; move it away")
             included = await self.checkout.included_files()
             digest = await files.setup_digest(self.project.setup, commit, included)
             if digest != files.record.setup or not await _reuse(files, commit):
@@ -399,11 +405,15 @@ class Worktrees:
 
     @asynccontextmanager
     async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
-        """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user."""
-        self._records.mkdir(exist_ok=True)
-        path = self._folder / name
-        record_file = self._records / f"{name}.json"
-        lock_file = self._records / f"{name}.lock"
+        """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user.
+
+        `created_at` is the task's creation time, which separates tasks with the same id. During the block, a port is
+        reserved for the worktree. Afterwards its record and lock file are deleted, unless a later attempt needs them.
+        """
+        self._records_dir.mkdir(exist_ok=True)
+        path = self._worktrees_dir / name
+        record_file = self._records_dir / f"{name}.json"
+        lock_file = self._records_dir / f"{name}.lock"
         while True:
             with lock_file.open("a") as lock:
                 # The previous holder may have deleted the file, and a lock on a deleted file excludes nobody.

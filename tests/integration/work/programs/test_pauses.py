@@ -81,7 +81,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> WallClock:
     found = WallClock()
     monkeypatch.setattr(pool, "time", lambda: found.now)
     monkeypatch.setattr(pool, "TICK_S", 0.01)
-    monkeypatch.setattr(pool, "DELAY_S", HOUR_S)
+    monkeypatch.setattr(pool, "RELEASE_DELAY_MIN_S", HOUR_S)
     monkeypatch.setattr(pool, "PUBLISH_S", 0.02)
     monkeypatch.setattr(task_loop, "WAIT_UNTIL_EMPTY_MS", 20)
     monkeypatch.setattr(task_loop, "HEARTBEAT_S", 0.1)
