@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 import ssl
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING
@@ -26,6 +27,8 @@ CONNECT_TIMEOUT_S = 5.0
 TEXT_TIMEOUT_S = 1.0  # for reading the body of an error response
 TEXT_MAX = 4096  # bytes kept of that body
 RESPONSE_MAX = 65_536  # bytes read from a connection
+WHITESPACE_MAX = 256  # consecutive bytes
+_LONG_WHITESPACE = re.compile(rb"\s{%d}" % WHITESPACE_MAX)
 
 # Its debug log quotes responses, and a receiver can repeat the secret URL in them.
 logging.getLogger("httpcore2.http11").setLevel(logging.INFO)
@@ -35,20 +38,32 @@ class LimitedStream(httpcore2.AsyncNetworkStream):
     """An open connection from which httpcore2 can read at most `RESPONSE_MAX` bytes.
 
     httpcore2 limits the headers of one response, but accepts any number of informational (1xx) responses.
+
+    The stream also ends after a long run of whitespace. The parser, h11, needs quadratic time for such a run, so one
+    response could block the server for half a minute. A run in the body only shortens the error text.
     """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
         self._bytes_left = RESPONSE_MAX
+        self._last_bytes = b""  # a run of whitespace can span several reads
+        self._has_long_whitespace = False
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:  # noqa: ARG002, ASYNC109
+        if self._has_long_whitespace:
+            raise NoResponse("the response is not valid HTTP")
         if self._bytes_left == 0:
             raise NoResponse(f"the headers of the response exceed {RESPONSE_MAX} bytes")
         data = await self._reader.read(min(max_bytes, self._bytes_left))
         if not data:
             raise NoResponse("the connection was closed without a response")
         self._bytes_left -= len(data)
+        window = self._last_bytes + data
+        if whitespace := _LONG_WHITESPACE.search(window):
+            self._has_long_whitespace = True
+            return window[len(self._last_bytes) : whitespace.end()]
+        self._last_bytes = window[-WHITESPACE_MAX:]
         return data
 
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:  # noqa: ARG002, ASYNC109

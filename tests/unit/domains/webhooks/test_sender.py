@@ -102,6 +102,7 @@ def test_signatures_match_the_specification() -> None:
         (b"HTTP/1.1 500 No\r\nContent-Length: 10\r\n\r\ncut", 500),
         (b"HTTP/1.1 500 No\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\nzz", 500),
         (b"HTTP/1.1 299 Odd\r\n\r\nHTTP/1.1 500 No\r\n\r\n", 299),
+        (b"HTTP/1.1 200 OK\r\n\r\n" + b" " * 300, 200),
     ],
 )
 async def test_the_first_final_status_counts(response: bytes, status: int) -> None:
@@ -117,6 +118,8 @@ async def test_the_first_final_status_counts(response: bytes, status: int) -> No
         (b"\r\n", "not valid HTTP"),
         (b"HTTP/1.1 100 Continue\r\n\r\n", "without a response"),
         (b"220 mail.example ESMTP\r\n500 What?\r\n\r\n", "not valid HTTP"),
+        # The parser needs quadratic time for whitespace, so it never sees a long run, even a valid one.
+        (b"HTTP/1.1 204 No\r\nX:" + b" " * 300 + b"a\r\n\r\n", "not valid HTTP"),
         (b"HTTP/1.1 2000 No\r\n\r\n", "not valid HTTP"),
         (b"HTTP/1.1 204 No\r\nX: " + b"a" * 100_000, "headers of the response exceed"),
         (b"HTTP/1.1 204 No\r\n" + b"X: a\r\n" * 20_000, "headers of the response exceed"),
