@@ -78,7 +78,6 @@ def test_a_list_is_read_as_people_write_it() -> None:
         "An example:\n~~~\n- code\n~~~\n- Open\n",
         "> - a quotation\n\n- Open\n",
         "1. Open\n  - a detail with too little indentation\n",
-        "-\n  Open\n",
         "    - Open\r",
     ],
 )
@@ -123,6 +122,10 @@ async def test_a_task_has_the_text_above_its_list(asking: RawClient) -> None:
         ("1. a\n\nPhase two:\n2. b", "line 4: Markdown does not read this line as a list item"),
         ("- a\n\n<details>\n- b\n</details>", "line 4: Markdown does not read"),
         ("- a\n\nLater:\n\n    - b", "line 5: Markdown does not read"),
+        ("<br>\n## Done\n\n- a", "line 2: Markdown reads this heading as HTML"),
+        ("- [ ]\n  - [x] a", "line 1: the item's first line names no task"),
+        ("- [x] a\n* [x] a\n" * 501, "line 1001: a backlog can have 1000 lists"),
+        ("\xa0" * 10_001 + "x\n- a", "line 2: each task gets the text above its list"),
         ("x" * 10_001 + "\n- a", "line 2: each task gets the text above its list"),
         ("x" * 9_000 + "".join(f"\n- a{n}" for n in range(300)), "the tasks have more than 2000000 characters"),
         ("- " * 10 + "a\n- b", "line 1: lists can be nested 9 deep"),

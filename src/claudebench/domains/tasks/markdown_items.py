@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from markdown_it.tree import SyntaxTreeNode
 
 LINES_MAX = 20_000
+LISTS_MAX = 1_000  # each has its own copy of the context
 NESTED_LISTS_MAX = 9
 HEADING_CHARACTERS_MAX = 200
 CONTEXT_CHARACTERS_MAX = 10_000
@@ -75,6 +76,11 @@ class BacklogSection:
     has_items: bool = False
     prose: str = ""
 
+    def add_prose(self, text: str) -> None:
+        """Append text. Once the prose is too long to be a list's context, the rest is not needed."""
+        if len(self.prose) <= CONTEXT_CHARACTERS_MAX:
+            self.prose += text
+
 
 def line_error(line: int, problem: str) -> InvalidParams:
     """Return the error that refuses a whole backlog because of one line."""
@@ -110,7 +116,11 @@ def _parse_blocks(source: str) -> list[SyntaxTreeNode]:
         # Beyond its nesting limit, the parser silently drops the rest of the file.
         if token.type == "list_item_open" and token.level > levels_max and token.map:
             raise line_error(token.map[0] + 1, f"lists can be nested {NESTED_LISTS_MAX} deep; flatten this one")
-    return SyntaxTreeNode(tokens).children
+    blocks = SyntaxTreeNode(tokens).children
+    lists = [block for block in blocks if block.type in _LISTS]
+    if len(lists) > LISTS_MAX:
+        raise line_error(_line_number(lists[LISTS_MAX]), f"a backlog can have {LISTS_MAX} lists; split the file")
+    return blocks
 
 
 class BacklogReader:
@@ -121,6 +131,7 @@ class BacklogReader:
         self._sections = [BacklogSection(level=0)]
         self._items: list[ListItem] = []
         self._open_item: ListItem | None = None  # the last item, until a heading or prose follows it
+        self._open_item_indentation = 0
 
     def read(self, blocks: list[SyntaxTreeNode]) -> list[ListItem]:
         """Return the items in these blocks."""
@@ -140,6 +151,7 @@ class BacklogReader:
                 self._open_item = None
             elif not self._is_comment(block):
                 self._refuse_misplaced_items(block)
+                self._refuse_heading_in_html(block)
                 self._add_prose(block)
         return self._items
 
@@ -157,7 +169,7 @@ class BacklogReader:
         section = self._sections.pop()
         # A section without tasks, such as "Conventions", is about the tasks that follow it.
         if section.prose and not section.has_items and not section.is_finished:
-            self._sections[-1].prose += f"{'#' * section.level} {section.title}\n\n{section.prose}"
+            self._sections[-1].add_prose(f"{'#' * section.level} {section.title}\n\n{section.prose}")
 
     def _mark_sections_with_items(self) -> None:
         for section in self._sections:
@@ -178,9 +190,17 @@ class BacklogReader:
                     "and remove its indentation; if not, put it between ``` lines",
                 )
 
+    def _refuse_heading_in_html(self, block: SyntaxTreeNode) -> None:
+        """Raise an error for a heading directly below an HTML tag. Its items would count for the previous section."""
+        if block.type != "html_block":
+            return
+        for number, line in enumerate(self._source(block), _line_number(block)):
+            if re.match(r"#{1,6} ", line):
+                raise line_error(number, "Markdown reads this heading as HTML; put a blank line above it")
+
     def _add_prose(self, block: SyntaxTreeNode) -> None:
         self._open_item = None
-        self._sections[-1].prose += "\n".join(self._source(block)).rstrip() + "\n\n"
+        self._sections[-1].add_prose("\n".join(self._source(block)).rstrip() + "\n\n")
 
     def _add_items(self, list_block: SyntaxTreeNode) -> None:
         """Add a list's items to the result. An indented one extends the item above it; one without words is skipped."""
@@ -192,9 +212,9 @@ class BacklogReader:
                 continue
             checkbox, title = self._split_first_line(node)
             details = self._source(node)[1:]
-            if not title.strip() and details:  # the marker is alone on its line
-                title = details.pop(0)
             if not re.search(r"\w", title):
+                if any(details) and not section.is_finished:
+                    raise line_error(_line_number(node), "the item's first line names no task; write the task there")
                 continue
             text = " ".join(_AFTER.sub(" ", title).split())
             is_checked = bool(checkbox.strip("[ ]"))
@@ -209,18 +229,19 @@ class BacklogReader:
                 details=details,
                 references=_find_references(node),
             )
+            self._open_item_indentation = _indentation(self._source(node)[0])
             self._items.append(self._open_item)
 
     def _context(self, list_block: SyntaxTreeNode) -> str:
         """Return the prose of all sections that enclose a list."""
-        context = "".join(section.prose for section in self._sections).strip()
+        context = "".join(section.prose for section in self._sections)
         if len(context) > CONTEXT_CHARACTERS_MAX:
             raise line_error(
                 _line_number(list_block),
                 f"each task gets the text above its list, which has more than {CONTEXT_CHARACTERS_MAX} characters; "
                 "move that text into another file, and mention the file",
             )
-        return context
+        return context.strip()
 
     def _continues_item(self, block: SyntaxTreeNode) -> bool:
         """Return whether a block belongs to the item above it, although CommonMark wants more indentation.
@@ -229,8 +250,7 @@ class BacklogReader:
         """
         if not self._open_item:
             return False
-        item_line = self._lines[self._open_item.line - 1]
-        return block.type == "fence" or _indentation(self._source(block)[0]) >= _indentation(item_line) + 2
+        return block.type == "fence" or _indentation(self._source(block)[0]) >= self._open_item_indentation + 2
 
     def _extend_item(self, block: SyntaxTreeNode) -> None:
         assert self._open_item
