@@ -249,6 +249,8 @@ def test_dangerous_lines_of_other_shells_are_stopped(shell: str) -> None:
 
 NUSHELL_LINES = [
     "nu -c ls",
+    "nu -e ls",
+    "nu --execute=ls",
     "nu -c 'rm -rf ~'",
     "env /usr/bin/nu --commands=ls",
     "echo ls | nu",

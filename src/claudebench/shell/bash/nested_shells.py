@@ -42,6 +42,7 @@ _STDIN_FILES = ("/dev/stdin", "-", "/dev/fd/0", "/proc/self/fd/0")
 _REBINDING_OPTIONS = {"hash": "p", "enable": "fn", "compgen": "CF", "set": "k"}
 _UNKNOWN_TEXT = f"{UNKNOWN}{UNKNOWN_NONEMPTY} \n"
 _QUOTED_HOME = re.compile(r"""(?<![\w"'])(["'])~(?=["'/])""")  # `"~"` in code may be the value of "$HOME"
+_NUSHELL_EXECUTE = re.compile(r"--execute\b|-[a-z]*e$")  # runs code, and then an interactive shell
 _GLOB = re.compile(r"[*?\[]")
 _INHERITING_PROGRAMS = SHELLS | {"flock", "git", "hyperfine", "just", "make", "npm", "parallel", "script", "watch"}
 _SET_FLAGS = re.compile(r"[-+]([abefhkmnptuvxBCEHPT]+o?|o)")
@@ -159,6 +160,8 @@ def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments:
 
 def shell(visitor: Visitor, command: CommandBuilder) -> None:
     """Follow a shell such as `bash`, whose code comes from `-c`, standard input or a file."""
+    if command.name == "nu" and any(_NUSHELL_EXECUTE.match(word.text) for word in command.words):
+        visitor.state.mark_uncertain(NUSHELL_CODE)
     if command.name in ("fish", "nu"):
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])
     kind, index = _locate_shell_code(command.words)
