@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 from contextlib import asynccontextmanager, suppress
@@ -16,6 +17,7 @@ from tests.clients.scripted_apis import SUBAGENT, ScriptedApi
 from tests.support.terminal import open_terminal
 
 from claudebench.machine.workspace import find_workspace
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable
@@ -349,3 +351,14 @@ def _prepare_home(home: Path, repository: Path) -> None:
     for name, text in files.items():
         (home / name).parent.mkdir(parents=True, exist_ok=True)
         (home / name).write_text(text)
+
+
+async def crash_server(server: Server) -> None:
+    """Kill the server during a session, and wait until its automatic restart has taken the port."""
+
+    def port_is_taken() -> bool:  # long before the new server is ready
+        with socket.socket() as probe:
+            return not probe.connect_ex(("127.0.0.1", server.port))
+
+    await server.kill()
+    await eventually(port_is_taken)

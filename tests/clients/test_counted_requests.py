@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import socket
 import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.clients.agents import AGENTS, shell
+from tests.clients.agents import AGENTS, crash_server, shell
 
 from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT, _Handler
 from claudebench.testing import eventually
@@ -35,14 +34,9 @@ async def list_usage(user: User, server: Server, requests: int, by: str = "subag
 async def test_each_request_counts_once(agent: str, user: User, server: Server) -> None:
     """The totals are those of the model, after a subagent, a killed server and a resume. Titles are not counted."""
 
-    def port_is_taken() -> bool:
-        with socket.socket() as probe:
-            return not probe.connect_ex(("127.0.0.1", server.port))
-
     async def crash() -> None:
         await list_usage(user, server, 4)  # Codex does not wait for its subagent
-        await server.kill()
-        await eventually(port_is_taken)
+        await crash_server(server)
 
     echo = shell(agent, "echo works")
     first = await user.run(agent, echo, AGENTS[agent].subagent, crash, echo, subagent_calls=[echo])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.clients.agents import AGENTS, shell
+from tests.clients.agents import AGENTS, crash_server, shell
 
 from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT
 from claudebench.testing import eventually
@@ -20,14 +20,11 @@ pytestmark = pytest.mark.clients
 
 async def test_each_request_of_claude_code_counts_once(user: User, server: Server) -> None:
     """A subagent, a killed server, a resume and a fork neither lose a request nor count one twice."""
-
-    async def crash() -> None:
-        await server.kill()
-        await server.start()
-
     agent = "claude-code"
     call = shell(agent, "true")
-    first = await user.run(agent, call, AGENTS[agent].subagent, crash, call, subagent_calls=[call])
+    first = await user.run(
+        agent, call, AGENTS[agent].subagent, lambda: crash_server(server), call, subagent_calls=[call]
+    )
     resumed = await user.run(agent, call, again=True)
     forked = await user.run(agent, call, again=True, options="--fork-session")
     count = len(first.requests + resumed.requests + forked.requests)

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import socket
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, shell, tool, write
+from tests.clients.agents import AGENTS, DANGEROUS, crash_server, shell, tool, write
 from tests.clients.test_terminals import SCREENS
-
-from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
@@ -41,16 +38,7 @@ async def check_work(agent: str, user: User, *first: Step) -> list[str]:
 @pytest.mark.parametrize("agent", AGENTS)
 async def test_a_session_survives_a_crash_of_the_server(agent: str, user: User, server: Server) -> None:
     """The server is back without the user. Only a call in the first moment of the crash can be denied."""
-
-    def port_is_taken() -> bool:  # long before the new server is ready
-        with socket.socket() as probe:
-            return not probe.connect_ex(("127.0.0.1", server.port))
-
-    async def crash() -> None:
-        await server.kill()
-        await eventually(port_is_taken)
-
-    await check_work(agent, user, crash)
+    await check_work(agent, user, lambda: crash_server(server))
 
 
 @pytest.mark.parametrize("agent", AGENTS)
