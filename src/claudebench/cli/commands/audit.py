@@ -51,7 +51,7 @@ class VerifiedChain(NamedTuple):
 
 
 class AuditVerdict(NamedTuple):
-    """The result of `audit verify` for all the workspaces that it checked."""
+    """The result of `data audit verify` for all the workspaces that it checked."""
 
     intact: bool
     rows: int

@@ -278,7 +278,10 @@ class BudgetList(ApiType, kw_only=True):
 
 
 class BudgetUse(ApiType, kw_only=True):
-    """The budget of `day` or of a task, set to `amount`. `used` and `limit` are tokens or millionths of a dollar."""
+    """The use of a daily budget (its `id` is `day`) or of a task's budget.
+
+    `amount` is the configured budget as text. `used` and `limit` are tokens or millionths of a dollar.
+    """
 
     workspace: str
     id: str

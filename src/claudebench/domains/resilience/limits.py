@@ -1,6 +1,7 @@
 """`limit.*`: rate limits that the operator has set, instead of the declared ones.
 
-Each server has them in memory, so that no call must read them from the store, and checks twice a second for changes.
+Each server has them in memory, so that no call must read them from the store. It checks for changes twice a
+second, and less often while it is idle.
 """
 
 from __future__ import annotations

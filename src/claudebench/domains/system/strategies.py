@@ -189,16 +189,6 @@ COMMANDS = (show, switch, history, shares)
 _COMPONENT = {"component": "events", "strategy": "hybrid", "epoch": 0, "phase": "steady", "members": []}
 _SWITCH = {"component": "events", "to": "centralized"}
 _SWITCHED = {"component": "events", "from": "hybrid", "to": "centralized", "outcome": "completed", "tookMs": 412}
-_STEP = {
-    "id": "1772355600000-0",
-    "time": "2026-03-01T09:00:00.000Z",
-    "component": "events",
-    "step": "started",
-    "from": "hybrid",
-    "to": "centralized",
-    "epoch": 1,
-    "role": "operator",
-}
 EXAMPLES = {
     "pattern.get": CommandDocs(
         (Example("a component that was never switched", {"component": "events"}, {"components": [_COMPONENT]}),),
