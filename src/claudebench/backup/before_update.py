@@ -1,8 +1,9 @@
 """Copies the data before a new build first starts on it, and rolls back if that start fails.
 
-The file `build` names the build that last started. If it differs, the data is copied to `backups/pending` while no
-store runs, so no newer engine or migration has touched it. A successful start renames that folder. A server that still
-finds it knows that the last start was killed, and rolls back first. Each copy is a complete data directory.
+The file `build` names the build that last started. If the current build differs, the data is copied to
+`backups/pending` while no store runs, so no newer engine or migration has touched it. A successful start renames that
+folder. A server that still finds `backups/pending` knows that the last start was killed, and rolls back first. Each
+copy is a complete data directory.
 """
 
 from __future__ import annotations

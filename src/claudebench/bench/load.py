@@ -4,7 +4,7 @@
 
 Each connection sends a request as soon as the last one is answered. The generator runs in its own process and prints
 one line of JSON. `loadUs` is its own CPU time per request. With `--store SOCKET` it calls the create script on the
-socket of the store, which measures the limit where redis-benchmark is not installed.
+socket of the store, which measures the store's maximum rate on machines where redis-benchmark is not installed.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """Runs `claudebench bench`: measures a new server, and the limit of its store in the same round.
 
-Absolute numbers depend on the load of the machine. So the report compares each rate with the limit measured in the same
-round, and shows medians over all rounds. The exit code is 1 if a reply was wrong, but not if a floor was missed.
+Absolute numbers depend on the load of the machine. So the report compares each rate with the store's maximum rate,
+measured in the same round, and shows medians over all rounds. The exit code is 1 if a reply was wrong, but not if a
+result misses its floor (the worst acceptable value).
 
-CPU time and memory are summed over all processes of the server. A row ends when the SQL record has caught up.
+CPU time and memory are summed over all processes of the server. Each measurement ends when the SQL record has caught
+up.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds the server, the workspace and the token of a client, and decides which servers receive the token.
 
 On loopback any user can listen on the port of a server. Therefore a connection carries a token only after the server
-has answered on it and the system has reported the user of the server.
+has answered on it and the operating system has reported which user runs the server.
 """
 
 from __future__ import annotations

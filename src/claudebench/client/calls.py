@@ -2,7 +2,7 @@
 
 A call whose reply was lost is repeated. The server may have applied it, so a changing command carries an idempotency
 key, with which the server applies it once and returns the first reply again. A key costs the store time and memory, so
-calls that may be applied twice without harm have none.
+calls that may be applied twice without harm carry no key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Proposes rules from the user's answers to the guard's questions.
 
-Calls are alike if the same rule asks about the same program and verb. After `ANSWERS_MIN` equal answers and no other
-one, a proposal covers these commands in these repositories, and nothing else.
+Calls are alike if the same rule asks about the same program and verb. After `ANSWERS_MIN` equal answers and no
+different answer, a proposal covers these commands in these repositories, and nothing else.
 """
 
 from __future__ import annotations

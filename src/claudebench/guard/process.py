@@ -1,13 +1,14 @@
 """Decides expensive calls, and parses the rules files of repositories, in a second process.
 
-Threads of the server would share its interpreter lock, so other clients would wait for them.
+A thread would share the server's interpreter lock, and so delay other clients.
 
-The process starts with the first such call. Each message is msgpack after its length in four bytes: requests go to the
-standard input of the process, replies come from its standard output. The process ends when its input is closed, so it
-does not outlive a killed server. It ends itself when one decision takes `DECISION_CPU_S`, and the next call starts a
-new one. Sessions take turns, so that one that sends many calls delays only itself.
+The process starts with the first expensive call. Each message is msgpack after its length in four bytes: requests go to
+the standard input of the process, replies come from its standard output. The process ends when its input is closed, so
+it does not outlive a killed server. It ends itself when one decision takes `DECISION_CPU_S`, and the next call starts a
+new one. Sessions take turns, so that a session that sends many calls delays only itself.
 
-After an update, a new process would run other code than the server. Until the restart, a thread takes its place.
+After an update, a new process would run other code than the server. Until the server restarts, a thread does the work
+instead.
 """
 
 from __future__ import annotations

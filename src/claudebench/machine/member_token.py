@@ -1,7 +1,7 @@
 """The format of member tokens, which both servers and clients read.
 
-A member's own token is `cbm_NAME_SECRET`. Their agents use `cba_NAME_SECRET`, whose secret is derived from the first
-but does not reveal it. Either token can end in `.MACHINE`, which names the machine in events.
+A member's own token is `cbm_NAME_SECRET`. Their agents use `cba_NAME_SECRET`, whose secret is derived from the member's
+own secret but does not reveal it. Either token can end in `.MACHINE`, which names the machine in events.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds a directory's workspace, which is determined by its Git repository.
 
 The name is the one in `claudebench.toml`, else it consists of the repository's name and a hash of its `origin` URL, or
-of its path if it has none. Worktrees and all clones of one origin share it.
+of its path if it has none. Worktrees and all clones of one origin share one workspace.
 
 A hostile repository could name another repository's workspace in `claudebench.toml` to read its tasks. The user's
 `workspaces.json` therefore records which repository owns each name. Any other repository needs `join_workspace`.

@@ -1,7 +1,8 @@
 """`up --processes N`: one server that runs commands in several processes (docs/adr/0113).
 
 The main process has the port, the data directory and the embedded store. Its children run commands only. Hooks, MCP,
-streams and pages keep state in memory, so between two requests a connection moves to a process that serves the next.
+streams and pages keep state in memory, so between two requests a connection moves to a process that can serve the next
+request.
 """
 
 from __future__ import annotations

@@ -4,8 +4,9 @@ The projector stays in the server. It holds the role, reads the log and waits fo
 a time. If the process does not confirm a batch, it is killed and the server writes that batch. If the process had
 committed it after all, the batch no longer starts at the recorded position and is refused.
 
-The process has neither the store nor the port. Requests, of which the first has the secrets, are pickles on its input.
-It ends when that is closed, also within a transaction, so it does not outlive a killed server.
+The process neither connects to the store nor listens on a port. It reads pickled requests from its standard input; the
+first request contains the secrets. The process ends when its input is closed, even within a transaction, so it does not
+outlive a killed server.
 """
 
 from __future__ import annotations

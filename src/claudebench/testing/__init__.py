@@ -5,10 +5,11 @@ async with serve(tmp_path) as server, server.client() as client:
     server.kill_store()
     await eventually(client.is_healthy)
 
-`faults` has further ones: a process can be killed or paused, a connection cut or slow, a disk full and a clock wrong.
-`Store` is a store for several servers.
+`faults` has more faults to inject: a process can be killed or paused, a connection cut or slow, a disk full and a clock
+wrong. `Store` is a store for several servers.
 
-`ManualClock` and the functions after it are for functions with `resilient` and the other decorators.
+`ManualClock` and the helpers `exhaust_limit`, `reset_circuit` and `trip_circuit` are for testing functions that use
+`resilient` and the other decorators.
 """
 
 from claudebench.testing.client import RawClient

@@ -5,7 +5,8 @@ async with SentinelStore(tmp_path) as store:  # start servers with `--redis-url`
     await store.restart(killed)
     await store.settle()
 
-A fault returns when the engine has a new primary. A node counts as down after `DOWN_AFTER_MS`.
+A method that injects a fault, such as `kill_primary`, returns when the engine has a new primary. A node counts as down
+after `DOWN_AFTER_MS`.
 """
 
 from __future__ import annotations

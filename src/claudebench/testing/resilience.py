@@ -1,6 +1,6 @@
 """Control the time, the circuits and the rate limits of decorated functions in tests.
 
-This applies to functions of this process, not to the commands of a server under test.
+These helpers apply to functions of this process, not to the commands of a server under test.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The server's side of the snapshots: tracks the running tool calls, and sends requests to the snapshot process.
 
-Scanning and compressing run in their own process because they would hold the server's interpreter lock. It starts with
-the first call that can change a checkout, and exits when idle. Even if it fails, a call waits no longer than `wait_s`.
+Scanning and compressing run in their own process because they would hold the server's interpreter lock. That process
+starts with the first call that can change a checkout, and exits when idle. Even if the process fails, a call waits no
+longer than `wait_s`.
 """
 
 from __future__ import annotations

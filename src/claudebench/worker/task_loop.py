@@ -3,10 +3,10 @@
 Under load, one request reports the finished tasks and claims the next ones. If the queue is empty, a claim waits on a
 connection of its own. Once a second, a heartbeat keeps the tasks and returns which of them this instance holds:
 
-- A running task that is missing there was cancelled or belongs to another worker: its function is cancelled.
+- A running task that is not in the reply was cancelled or belongs to another worker: its function is cancelled.
 - A task that is held but does not run was in a reply that got lost: it is started.
 
-An outcome is sent until the server accepts or refuses it. Its epoch makes a late or repeated one harmless.
+An outcome is sent until the server accepts or refuses it. Its epoch makes a late or repeated outcome harmless.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Standard input has a line of JSON with the settings, and then a byte twice a sec
 The last byte of a worker that stops is `x`.
 
 - If the worker is blocked, for example by a call that holds the interpreter lock, this process sends its heartbeats.
-- If the worker is suspended, it sends none.
-- If the worker has died, it kills the processes of its pool, reports the death to the server and exits.
+- If the worker is suspended, this process sends no heartbeats.
+- If the worker has died, this process kills the worker's pool processes, reports the death to the server and exits.
 
 Most watchdogs never make a request, so the client is imported only for the first one.
 """

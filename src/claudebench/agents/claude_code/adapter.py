@@ -1,16 +1,16 @@
 """The adapter for Claude Code 2.1.
 
 An allowed call gets an empty reply, so that the user's own permission rules still apply. A rewrite sets `updatedInput`
-without a permission for the same reason: Claude Code then checks its rules against the rewritten call. Only the
-tools of this server are allowed outright, and only if the user has configured it: a repository can give any server this
-name.
+without a permission for the same reason: Claude Code then checks its rules against the rewritten call. Only the tools
+of this server are allowed outright, and only if the user has configured the server: a repository can give any MCP
+server the same name.
 
 In the mode bypassPermissions, Claude Code ignores an `ask` for its own most sensitive paths. A shell line in a skill or
 a command causes the event PreSkillShellCommand instead of PreToolUse, and can only run or be refused.
 
 The terminal shows the reason of a denial, and a question in the usual dialog. `continue: false` ends the turn of the
-agent, so that a halted one makes no further calls. While the server is away, the reason is the URL of the hook, which
-ends with what to do.
+agent, so that a halted agent makes no further calls. While the server is down, the terminal shows the hook's URL as the
+reason, so the URL ends with instructions for the user.
 """
 
 from __future__ import annotations

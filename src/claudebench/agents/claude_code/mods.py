@@ -1,8 +1,8 @@
 """Finds the mods that can overrule the guard. A mod is a plugin with code that runs inside Claude Code.
 
-The client lists its plugins and the events that their code handles, without running it. Measured with 2.1.358: a
-handler of `tool.check` or `classic.PreToolUse` turns a denial into a permission, and one of `tool.call` can carry out
-the call itself.
+Claude Code lists its plugins and the events that their code handles, without running that code. Measured with 2.1.358:
+a handler of `tool.check` or `classic.PreToolUse` turns a denial into a permission, and a handler of `tool.call` can
+carry out the call itself.
 """
 
 from __future__ import annotations

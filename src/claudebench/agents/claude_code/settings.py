@@ -1,7 +1,8 @@
 """The settings of Claude Code: hooks in `settings.json`, the MCP server in `.claude.json`.
 
-Tool calls are blocked while the server is away, except for tools that only read. The guard allows the tools of
-claudebench. A permission in the settings would also apply to a server of the same name from a repository.
+Tool calls are blocked while the server is down, except for tools that only read. The guard allows the tools of
+claudebench. The settings do not, because a permission there would also apply to a server of the same name from a
+repository.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """The adapter for Codex 0.177.
 
-Codex runs a call if the reply asks, or if it has a field that Codex does not know. Replies are therefore minimal, and a
-question becomes a denial. A rewrite has no effect without `permissionDecision: allow`, and that alone is an error. The
-tools of this server need no permission, because their annotations mark them as harmless.
+Codex runs a call if the hook's reply is `ask`, or has a field that Codex does not know. Replies are therefore minimal,
+and a question becomes a denial. A rewrite has no effect without `permissionDecision: allow`, and `allow` without a
+rewrite is an error. The tools of this server need no permission, because their annotations mark them as harmless.
 
 The terminal shows a denial as "Blocked by hook", with the reason. At its first start after `claudebench init`, Codex
-asks whether to trust the hooks. Nothing is guarded before, and `codex exec` does not ask.
+asks whether to trust the hooks. Nothing is guarded until the user agrees, and `codex exec` does not ask.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The settings of Codex: the MCP server in `config.toml`, and hooks in `hooks.json` that call its tool `hook_event`.
 
-A user must trust new hooks once in Codex; until then it ignores them without a message.
+A user must trust new hooks once in Codex; until then Codex ignores them without a message.
 """
 
 from __future__ import annotations

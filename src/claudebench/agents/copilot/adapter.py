@@ -1,11 +1,12 @@
 """The adapter for Copilot CLI 1.0.
 
-A question opens a dialog in a terminal. Without one, Copilot denies it at once, so the call waits for an answer from
-the queue instead. Its event PermissionRequest precedes its own rules and is no sign of a dialog, so it is not used.
+A question opens a dialog in a terminal. Without a terminal, Copilot would deny the call at once, so the call waits for
+an answer from the approval queue instead. Copilot's event PermissionRequest precedes its own rules and is no sign of a
+dialog, so it is not used.
 
 A subagent has a session id of its own, and sends prompts and the end of its turn as a session does. No request to an
-MCP server names its sender, so the reply to PreMcpToolCall adds that. No reply to PreToolUse ends the turn of a halted
-agent, and a hook that exceeds its time lets the call run. Copilot does not report that the user has interrupted a turn,
+MCP server names its sender, so the reply to PreMcpToolCall adds the sender. No reply to PreToolUse ends the turn of a
+halted agent, and a hook that times out lets the call run. Copilot does not report that the user has interrupted a turn,
 so the files of the session stay leased until its next turn ends or the leases expire.
 """
 

@@ -1,10 +1,10 @@
 """The adapter for Gemini CLI 0.72.
 
-A question stops a session without a terminal for ever, so it becomes a denial unless `hook_command.py` has found a
-terminal. The events have no id of the tool call, and a subagent's events look like its session's.
+Without a terminal, a question would block the session for ever. It therefore becomes a denial unless `hook_command.py`
+has found a terminal. The events have no id of the tool call, and a subagent's events look like its session's.
 
 The model reads the `reason` of a denial, the user its `systemMessage`. Gemini does not report that it has compressed
-a session, so the agent gets its comments back only if it calls `next_task`.
+a session, so the agent gets its task's comments back only if it calls `next_task`.
 """
 
 from __future__ import annotations

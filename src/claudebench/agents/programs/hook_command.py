@@ -4,8 +4,9 @@
         [--data-dir DIR]
 
 It is for agents without http hooks, for a server on another machine, and for the events at which Claude Code starts the
-server of `--data-dir`. If that stays away, `outage.py` decides. With `--wait`, the server can hold the reply for so
-long, because a user may have to approve the call. The program imports little, because it starts once for each event.
+server of `--data-dir`. If the server stays down, `outage.py` decides the call. With `--wait`, the server can hold the
+reply for that many seconds, because a user may have to approve the call. The program imports little, because it starts
+once for each event.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """HTTP requests for the small programs that agents start, often one for each event.
 
-It imports almost nothing: `socket` and `json` would double the time that such a program takes.
+This module imports almost nothing: importing `socket` and `json` would double the time that such a program takes.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
     python -I -S mcp_stdio.py --agent codex [--url http://127.0.0.1:7420] [--token-file FILE] [--data-dir DIR]
 
-It runs as long as its agent does, and starts the server of `--data-dir` whenever that ends: an http hook cannot. While
-the server stays away, it lists the tools that it last saw there, and `outage.py` decides the hooks of Codex, which call
-its tool `hook_event`.
+It runs as long as its agent does, and restarts the server of `--data-dir` whenever that server exits, which an http
+hook cannot do. While the server is down, this program lists the tools that it last saw there, and `outage.py` decides
+the hooks of Codex, which call the tool `hook_event`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The rule for all agents while no server checks their calls: they can only read, and during a halt not even that.
 
-The user reads one sentence, with each prompt. The agent reads the same one, also with each denied call.
+With each prompt, the user and the agent get the same one-sentence notice. The agent also gets it with each denied call.
 """
 
 # ruff: noqa: PLC0415, PTH109, PTH120 - pathlib and shlex are slow to import

@@ -1,8 +1,9 @@
 """Waits after a turn of Claude Code until the server has a reason to wake it.
 
-Claude Code runs it in the background, with the event Stop on standard input and the options of `hook_command.py`. With
-a reason, it prints that and exits with `WAKE`. The settings turn only this code into 2, which starts a turn, because
-Python and shells also exit with 2 after an error. It ends as soon as the server reports that no reason can come.
+Claude Code runs this program in the background, with the event Stop on standard input and the options of
+`hook_command.py`. If the server returns a reason, the program prints it and exits with `WAKE`. The hook's command line
+converts only `WAKE` into exit code 2, which starts a turn. The program does not use 2 itself, because Python and shells
+also exit with 2 after an error. The program ends as soon as the server reports that no reason can come.
 """
 
 from __future__ import annotations

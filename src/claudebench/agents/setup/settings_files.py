@@ -1,9 +1,9 @@
 """Writes settings files of agents so that every step can be undone.
 
-The files of one agent are written together or not at all, and never stop another agent's files. Before a file is
-written, its backup is stored in the data directory, with a hash of the new text. An interrupted run therefore needs no
-repair: the next one finds each file either as it was or as it should be. A file with the text that was written is
-restored byte for byte; from a file that has changed since, only the entries of claudebench are removed.
+The files of one agent are written together or not at all, and a failure does not affect another agent's files. Before a
+file is written, its backup is stored in the data directory, with a hash of the new text. An interrupted run therefore
+needs no repair: the next one finds each file either as it was or as it should be. On removal, a file that still has the
+written text is restored byte for byte; from a file that has changed since, only the entries of claudebench are removed.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@
     python -m claudebench.bench.patterns.load workers '{"urls": ["http://127.0.0.1:7420"], "workers": 8}'
 
 Both need `"result"`, the file for their result. Each runs in a process of its own, and prints the time at which it
-begins. Workers work until their standard input is closed. Agents wait for that too, so that their usage can be read.
-All times are nanoseconds of the monotonic clock.
+begins. Workers work until their standard input is closed. Agents wait for that too, so that their process's resource
+usage can still be read. All times are nanoseconds of the monotonic clock.
 
 If a server ends, its clients continue with another one. A request that fails is not repeated, and does not count.
 """

@@ -1,7 +1,7 @@
 """`claudebench coordinate lock run`: holds a lock while a program runs.
 
 The lease is renewed after a third of its time. Without a renewal after two thirds, the program gets SIGTERM, and at the
-end of the lease SIGKILL. So it has ended before another holder can start, unless this machine was suspended.
+end of the lease SIGKILL. So the program has ended before another holder can start, unless this machine was suspended.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`claudebench restart`: restarts the server with the installed build, and updates the agents' settings.
 
-The new server copies the data itself (`backup/before_update.py`), so an automatic start does this too.
+The new server backs up the data itself (`backup/before_update.py`), so an automatic start makes a backup too.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ A halt applies to one workspace or to all. An operator's halt stops every agent 
 Each server has the halts and the budgets in memory, so a tool call needs no request to the store while there are none.
 All running servers confirm a change. A server that missed the message finds the change by polling.
 
-A halt can concern many workspaces, and the log of each one is in another slot of a Redis Cluster. So the script that
-changes the halts stores the event beside them. Afterwards any server appends it to the logs, also if the one that
-changed the halts was killed.
+A halt can concern many workspaces, and each workspace's log is in a different slot of a Redis Cluster. So the script
+that changes the halts stores the event beside them. Afterwards any server appends the event to the logs, even if the
+server that changed the halts was killed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The leader of a workspace: one server at a time, for work that must not run twice.
 
-The store is authoritative: it has the owner, the term and the end of the lease. A server becomes the leader when it
-has work for one (`lead`) and no other server holds a valid lease. Each new leader gets a higher term, which its scripts
-must check with `holds_term('leader', owner, term)`: a leader that was paused for too long is then rejected.
+The store is authoritative: it has the owner, the term and the end of the lease. A server becomes the leader when it has
+work that needs a leader (`lead`) and no other server holds a valid lease. Each new leader gets a higher term, which its
+scripts must check with `holds_term('leader', owner, term)`: a leader that was paused for too long is then rejected.
 
 A leader that dies is replaced after at most `LEASE_MS` by the next server with work. A workspace without such work has
 no leader. The events `leader.elected` prove that no two leases overlapped.

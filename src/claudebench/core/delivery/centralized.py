@@ -1,9 +1,9 @@
 """Centralised delivery: one process, the notifier, reads the event log and pushes each event to a handler.
 
 Events are delivered at least once and in log order: a group receives an event after it has handled all earlier ones.
-The notifier of a group holds all its partitions. It is the leader of the workspace, or any process if the leader does
-not serve the group. If it dies, the next one takes them when the leases of `LEASE_MS` have expired, and their fences
-reject the former notifier.
+The notifier of a group holds all the group's partitions. The notifier is the leader of the workspace, or any process if
+the leader does not serve the group. If the notifier dies, its successor takes the partitions when the leases of
+`LEASE_MS` have expired, and their new fencing tokens reject the former notifier.
 """
 
 from __future__ import annotations

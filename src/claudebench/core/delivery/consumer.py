@@ -7,7 +7,7 @@ that later events wait. One loop commits the positions.
 No event is started under a lease that may have expired by the clock of this process. If another process took over the
 partition meanwhile, the commit is rejected. So an event is delivered at least once.
 
-Subclasses change where events come from (`_read_page`) and when the next one may start (`_is_turn`).
+Subclasses change where events come from (`_read_page`) and when the next event may start (`_is_turn`).
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ lease or disconnected from the store, and those that do not fit into its queues.
 failure, the event becomes a dead letter.
 
 A partition that was released has an exact position. The next holder reads the log from there once, and then receives
-published events. If the holder died or its release was lost, the next one starts at the end of the log. It can be the
-same process.
+published events. If the holder died or its release was lost, the next holder starts at the end of the log. This applies
+even if the same process takes the partition again.
 """
 
 from __future__ import annotations

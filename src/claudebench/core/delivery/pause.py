@@ -1,7 +1,8 @@
 """Pauses the deliveries of a store: webhooks, subscribers of apps and schedules.
 
-A restored backup or a copy of a data directory holds the webhooks and the backlog of the original. Its deliveries are
-paused until the operator resumes them, so that the copy does not send the same events again. Everything else works.
+A restored backup or a copy of a data directory holds the webhooks and the backlog of the original. The copy's
+deliveries are paused until the operator resumes them, so that the copy does not send the same events again. Everything
+else works.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Reads new events of all workspaces with listeners: one `XREAD BLOCK` per process, on its own connection.
 
-A node of a Cluster refuses two slots in one command, so there each such workspace has its own read and socket.
+A node of a Cluster refuses two slots in one command, so on a Cluster each workspace with listeners has its own read and
+socket.
 
 Each read continues after the last event that was sent, so no event is lost or repeated when the connection breaks. The
 listeners receive a gap if events are missing: the store was restored from an older state, or events were trimmed while

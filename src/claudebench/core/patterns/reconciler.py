@@ -3,10 +3,10 @@
 Three loops: one polls the desired state and reports the status of this member, one watches the membership lease, and
 one starts, drains and stops strategies.
 
-The desired state is valid as long as this process is a member by its own clock. If the store is unavailable for longer,
-the strategy stops, because the other members may have switched meanwhile. A strategy that fails is started again with
-exponential backoff; during a switchover, its failure rolls the switchover back. No strategy starts before the previous
-one has stopped.
+The desired state is valid as long as this process's membership lease lasts, by the process's own clock. If the store is
+unavailable for longer than the lease, the strategy stops, because the other members may have switched meanwhile. A
+strategy that fails is started again with exponential backoff; during a switchover, its failure rolls the switchover
+back. No strategy starts before the previous one has stopped.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Writes many rows with one statement, so that the driver holds the interpreter lock for less time.
+"""Writes many rows with one statement, so that the driver holds the interpreter lock only briefly.
 
-A template is SQL for both databases. `{columns}` stands for the column names and `{rows}` for a relation `v` of the
-rows: VALUES on SQLite, unnested arrays on PostgreSQL.
+A template is SQL for both SQLite and PostgreSQL. `{columns}` stands for the column names and `{rows}` for a relation
+`v` of the rows: VALUES on SQLite, unnested arrays on PostgreSQL.
 """
 
 from __future__ import annotations

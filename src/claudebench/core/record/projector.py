@@ -4,10 +4,11 @@ The server holds the role `projector` by a lease that it renews. The lease only 
 written in a transaction that compares and moves the recorded position, so a server that was paused past its lease
 cannot write a batch twice.
 
-The projector reads a workspace with new events every 50 ms, and one with instances at least once a second (every 10 s
-while the server is idle). It reads other workspaces after a change (`notify_change`) and in turn. Under load it pauses
-for 200 ms to fill its batches, unless a query waits for the record (`hurry`). It retries failed writes until they
-succeed. After ten seconds of failures it gives up the role if another server runs, which may reach the database.
+The projector reads a workspace with new events every 50 ms, and a workspace with instances at least once a second
+(every 10 s while the server is idle). It reads other workspaces after a change (`notify_change`) and otherwise in
+rotation. Under load it pauses for 200 ms to fill its batches, unless a query waits for the record (`hurry`). It retries
+failed writes until they succeed. After ten seconds of failures it gives up the role if another server runs, which may
+reach the database.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Deletes the oldest rows of the record: those past the retention time, and more while the SQLite file is too large.
 
-What the store still has is never deleted, so the record can always be compared with it. Each transaction deletes one
-batch, so the projector is not held up. The events of a workspace go last: while they exist, an interrupted round is
-repeated.
+Rows whose data is still in the store are never deleted, so the record can always be compared with the store. Each
+transaction deletes one batch, so the projector is not held up. The events of a workspace are deleted last: while they
+exist, an interrupted round is repeated.
 """
 
 from __future__ import annotations

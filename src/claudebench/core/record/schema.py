@@ -1,7 +1,7 @@
 """Creates or migrates the tables of the record at start.
 
 Servers that start together take turns: by an advisory lock on PostgreSQL, by the write lock on SQLite. Alembic is
-imported only for a migration. A test checks that both ways create the same tables.
+imported only for a migration. A test checks that direct creation and the migrations produce the same tables.
 """
 
 from __future__ import annotations

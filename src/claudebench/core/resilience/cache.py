@@ -4,8 +4,9 @@ The first of several equal calls runs the query, and the others wait for its res
 another one runs the query again.
 
 A result is not reused after an event that makes it outdated, nor for a caller that has changed something since (read
-your writes). An event that arrives during the execution counts, because the query may have read the state before it.
-Outdated results are kept for up to `stale_s`, and returned as degraded while the circuit is open.
+your writes). An event that arrives during the execution also makes the result outdated, because the query may have read
+the state before that event. Outdated results are kept for up to `stale_s`, and returned as degraded while the circuit
+is open.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """The centralized strategy: one process, the owner, decides about all rate limits of a workspace in memory.
 
-The other processes send it their calls over Pub/Sub. Calls that arrive while a process waits for a reply are in its
-next message. If there is no reply, the sender becomes the owner. The store has the name of the owner and a copy of its
-token buckets. The owner saves each decision there before it returns it. So the next owner continues with the same
-counts, and one that was replaced without noticing it, for example while it was suspended, cannot admit calls any more.
+The other processes send their calls to the owner over Pub/Sub. Calls that arrive while a process waits for a reply are
+in its next message. If there is no reply, the sender becomes the owner. The store has the name of the owner and a copy
+of its token buckets. The owner saves each decision there before it returns it. So the next owner continues with the
+same counts, and an owner that was replaced without noticing it, for example while it was suspended, cannot admit calls
+any more.
 
 Circuits have no owner: `SharedCircuits` decides in each process.
 

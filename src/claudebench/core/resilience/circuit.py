@@ -1,7 +1,8 @@
 """Circuit breakers in memory. `scripts/circuit_*.lua` do the same in the store.
 
-An open circuit is half-open when its time is over. Changes are numbered, so that the report of a call is ignored if the
-circuit has changed its state since the call was admitted. A probe that takes too long no longer counts as running.
+An open circuit becomes half-open after its waiting period. Changes are numbered, so that the report of a call is
+ignored if the circuit has changed its state since the call was admitted. A probe (a trial call while half-open) that
+takes too long no longer counts as running.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The hybrid strategy: each server admits a small part of each quota by itself, and leases the rest from the store.
 
-Most callers never need more than this free share. For others, the server leases calls in advance. ADR 0053 proves by
-how much all servers together can exceed a limit. The store counts each call of a small or slow limit.
+Most callers never need more than the server's own part, called the free share. For busier callers, the server leases
+calls in advance. ADR 0053 proves by how much all servers together can exceed a limit. If a limit is small or refills
+slowly, nothing is leased and the store counts each call.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The calls of one quota that a server can admit without the store.
 
-They are 5 % of the limit. One half is the free share, a token bucket of this server. The other half is how many leased
-calls the server can hold. So n servers admit at most n times 5 % more calls than the limit.
+These calls are 5 % of the limit. One half is the free share, a token bucket of this server. The other half is how many
+leased calls the server can hold. So n servers admit at most n times 5 % more calls than the limit.
 
-Limits below `BURST_MIN` calls are not leased, since 5 % are less than two calls. Nor are those that take more than
+Limits below `BURST_MIN` calls are not leased, since 5 % are less than two calls. Nor are limits that take more than
 `REFILL_MAX_S` to refill: after a minute without calls, the server forgets that its free share was used.
 """
 

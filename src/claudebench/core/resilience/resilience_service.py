@@ -1,7 +1,7 @@
 """The policies of all commands, and the strategy of each workspace on this server.
 
-The strategy stops after some seconds without calls, because it calls the store every second. What it knows about rate
-limits remains for a minute, so that a pause does not give anybody further calls.
+The strategy stops after some seconds without calls, because it calls the store every second. Its rate limit counts are
+kept for a minute, so that a pause does not reset anybody's limit.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Checks the rate limits and the circuit of a call in the store, by a separate call of the script `admit`.
 
-Each server does this until the strategy of a workspace is ready: on first use, after a pause and during a switchover.
-All strategies count calls in the same token buckets, so a limit applies without a gap.
+Each server uses this script until the strategy of a workspace is ready: on first use, after a pause and during a
+switchover. All strategies count calls in the same token buckets, so a limit applies without a gap.
 """
 
 from __future__ import annotations

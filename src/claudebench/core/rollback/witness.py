@@ -1,8 +1,9 @@
 """Detects lost changes by comparing the store with what this server has acknowledged.
 
-Before its first change of a workspace on a socket, `check.lua` compares the workspace with what this server has
-acknowledged there, and lists it as a writer until it stops. A store keeps a prefix of its writes. So after a restart or
-a failover, nothing is lost if each listed writer finds its last position.
+Before this server's first change of a workspace on a socket, `check.lua` compares the workspace with what this server
+has acknowledged there, and lists the server as a writer until the server stops. A store can lose only its newest
+writes, never one in the middle. So after a restart or a failover, nothing is lost if each listed writer finds its last
+position.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The file in which a server keeps what it has acknowledged, for the next server of its data directory.
 
 It has lines of a fixed length, each written in place: a header, and `workspace position number` for each workspace. A
-line reaches the kernel before its change is acknowledged, so the file is exact unless the machine stops. Numbers are
-reserved ahead. With `must_sync` they are on the disk before they are acknowledged, so they also survive that.
+line reaches the kernel before its change is acknowledged, so the file is exact unless the machine stops. `number` is an
+upper bound of the issued numbers, such as task numbers, which are reserved ahead. With `must_sync` they are on the disk
+before they are acknowledged, so they also survive a power loss.
 """
 
 from __future__ import annotations

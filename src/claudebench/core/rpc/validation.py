@@ -1,7 +1,7 @@
 """Explain why parameters are invalid: the path of each invalid field, the reason and the most similar valid value.
 
-It runs only after the decoder has rejected a request, so it may be slow. An object or list is reported itself only if
-none of its members is invalid.
+This code runs only after the decoder has rejected a request, so it may be slow. An object or list is reported itself
+only if none of its members is invalid.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
 - A store may have lost its latest changes, so `witness` checks a workspace before its first change on a socket.
 - If the oldest call has no reply after `timeout_s`, new calls fail at once until the store replies. After
   `silence_max_s` without a reply, the socket is replaced.
-- It connects only to a primary. If that has become a replica, all sockets of the address are opened again.
+- It connects only to a primary. If the primary becomes a replica, all sockets of the address are opened again.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Detects that nothing is written to the store, so that the background loops of a server can pause.
 
-The server polls the store's own count of writes. It includes the writes of other servers and of any other client, so no
-notification can get lost. The server is idle when the count has not changed for so long that every loop has seen the
-last write. A write, an error reply, a restart or an outage of the store, or a jump of its clock ends this, and all
-loops run at their normal pace again.
+The server polls the store's own count of writes. That count includes the writes of other servers and of any other
+client, so no notification can get lost. The server is idle when the count has not changed for so long that every loop
+has seen the last write. A write, an error reply, a restart or an outage of the store, or a jump of its clock ends the
+idle state, and all loops run at their normal pace again.
 
-A loop may use `IdleState.sleep` only if it writes nothing without cause, and limits the pause to its next deadline.
+A loop may use `IdleState.sleep` only if it writes nothing while it has no work, and limits the pause to its next
+deadline.
 """
 
 from __future__ import annotations

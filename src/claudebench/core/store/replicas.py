@@ -1,8 +1,8 @@
 """Holds back the reply to a change until replicas of the store have it (`--confirm-replicas`).
 
-`WAIT` blocks its socket, so it runs on a second one to the same primary. It covers only the writes of that socket, so
-a marker is written there first. The marker follows the replies that wait, and replicas apply writes in order. One
-`WAIT` is in flight, and confirms all replies that had arrived when it was sent.
+`WAIT` blocks its socket, so it runs on a second socket to the same primary. It covers only the writes of that socket,
+so a marker is written there first. The marker is written after the changes whose replies are waiting, and replicas
+apply writes in order. One `WAIT` is in flight, and confirms all replies that had arrived when it was sent.
 
 A refusal waits too, because its reason may be a change that is not confirmed yet.
 """

@@ -1,8 +1,8 @@
 """Finds the primary through Redis Sentinel, and notices when another one is chosen.
 
 All Sentinels are asked, and the highest configuration epoch counts: for some seconds after a failover, only the
-Sentinel that led it names the new primary, while the old one may still accept writes. They are polled, so no
-notification can get lost. See https://redis.io/docs/latest/develop/reference/sentinel-clients/.
+Sentinel that led the failover names the new primary, while the old one may still accept writes. The Sentinels are
+polled, so no notification can get lost. See https://redis.io/docs/latest/develop/reference/sentinel-clients/.
 """
 
 from __future__ import annotations

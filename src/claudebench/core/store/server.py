@@ -1,8 +1,9 @@
 """The embedded store: a Valkey or Redis process that the server starts, restarts after a crash, and stops.
 
 If a server is killed, its store keeps running. A second store would write to the same append-only files, so a new
-server first looks for the old one (see `datadir` for the locks). It adopts the old store if that replies on its socket
-with the expected process and folder, and refuses to start if it does not reply or belongs to another folder.
+server first looks for the old store (see `datadir` for the locks). It adopts the old store if that store replies on its
+socket with the expected process and folder, and refuses to start if the store does not reply or belongs to another
+folder.
 """
 
 from __future__ import annotations

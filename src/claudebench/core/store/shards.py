@@ -1,7 +1,8 @@
 """A Redis Cluster: routes each call to the `Connection` of the primary that has its workspace.
 
 All keys of a workspace share one hash tag, and so one slot. The topology is read again after `MOVED` or `CLUSTERDOWN`,
-while a primary is silent, and every 5 s. A stale one leads to one of these again, so any node may be asked.
+while a primary is silent, and every 5 s. Any node may supply the topology, because a stale topology only causes another
+such read.
 
 `ASK` is never followed. A script declares only the prefix of its keys, so the target of a slot migration would run it
 on a half-moved workspace. Such a call fails with `not_done` until the migration has ended.

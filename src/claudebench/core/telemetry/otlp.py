@@ -1,7 +1,8 @@
 """Sends spans to an OpenTelemetry collector: OTLP over HTTP, as Protocol Buffers.
 
-Importing this module needs the extra `opentelemetry`. Its exporter takes five times as much CPU time for a span, so it
-is used only for the spans of apps. The `OTEL_*` variables apply to both.
+Importing this module needs the extra `opentelemetry`. `OtlpSender` encodes the server's spans itself, because the
+OpenTelemetry SDK's exporter takes five times as much CPU time per span as `OtlpSender` does. The SDK's exporter is used
+only for the spans of apps. The `OTEL_*` variables apply to both exporters.
 
 Attributes are named by the semantic conventions for HTTP, RPC, databases, messaging and generative AI; those without a
 convention begin with `claudebench.`.

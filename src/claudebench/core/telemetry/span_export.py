@@ -1,7 +1,7 @@
 """Exports traces to an OpenTelemetry collector.
 
 The event loop only appends ended traces to a bounded queue. A thread converts them and sends them in batches, so a
-collector that is slow or away costs traces, and never delays a request.
+collector that is slow or down can cause traces to be dropped, but never delays a request.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Runs the handlers of apps so that a faulty handler fails its own request only.
 
-The policy of the command cancels a handler that takes too long, and again each time the same time has passed. After
-the third time the handler ends, even if it catches all exceptions. A handler that blocks the event loop cannot be
-cancelled; the log names it.
+The policy of the command cancels a handler that takes too long, and cancels it again after each further timeout period.
+After the third cancellation, the handler is ended by force, even if it catches all exceptions. A handler that blocks
+the event loop cannot be cancelled; the log names it.
 """
 
 from __future__ import annotations

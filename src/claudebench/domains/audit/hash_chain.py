@@ -3,9 +3,9 @@
 The `mac` of a row is an HMAC-SHA256 of the row and the previous `mac`. Without the key, no row can be altered, deleted,
 inserted or moved without detection. The same events always result in the same rows.
 
-The store keeps a copy of the newest row, the head. It reveals that rows at the end were deleted, or that the chain was
-rewritten with the right key. The head is saved after the rows are committed, so a crash can leave it behind by one
-batch, at most `AHEAD_MAX` rows.
+The store keeps a copy of the newest row, the head. The head reveals that rows at the end were deleted, or that the
+chain was rewritten with the right key. The head is saved after the rows are committed, so a crash can leave it behind
+by one batch, at most `AHEAD_MAX` rows.
 
 When old rows expire, the last of them becomes a checkpoint. It keeps its number and its mac, and its content is
 replaced by a signature of both. The chain is verified from there.

@@ -1,8 +1,8 @@
 """Votes in etcd, with the rules of `vote.lua`.
 
 A vote is one document, whose `votes` has the voters of each value. While it is open it has a summary, by which every
-server finds its deadline. It counts as expired only when etcd has committed that, because a vote that was cast in time
-can still be on its way there.
+server finds its deadline. The vote counts as expired only when etcd has committed the expiry, because a vote that was
+cast in time can still be on its way to etcd.
 
 A `decision` parameter is the vote's name, such as `release-1.4`. The type `Decision` is unrelated: it is the result of
 one atomic change, `(new document, events, reply)`.

@@ -1,11 +1,12 @@
 """`state.*`: small values that all instances of a workspace share.
 
-The store is authoritative, or etcd. Each write names the version that it replaces, so no write is lost unnoticed: if
-another one was faster, the call fails with the current version. Values do not expire.
+The store is authoritative, unless etcd is configured. Each write names the version that it replaces, so no write is
+lost unnoticed: if another write came first, the call fails with the current version. Values do not expire.
 
-Sites that write a key apart, each to its own server, also pass their `site`. A vector clock then orders the writes. To
-copy a value to another site, pass its `data`, `site`, `clock` and `writtenMs` there. Values that were written apart
-remain as siblings until a write replaces them, or until `merge` makes one value of them.
+Sites (installations with separate stores) that write the same key independently also pass their `site`. A vector clock
+then orders the writes. To copy a value to another site, pass its `data`, `site`, `clock` and `writtenMs` there. Values
+that were written independently remain as siblings until a write replaces them, or until `merge` makes one value of
+them.
 
 What can go wrong: a key that is deleted at one site comes back when another site sends its value.
 """

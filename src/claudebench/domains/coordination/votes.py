@@ -1,6 +1,7 @@
 """`system.quorum.vote` and `vote.*`: votes, in which instances decide something by a majority.
 
-The store is authoritative, or etcd. The first voter opens a vote and fixes its voters. A voter cannot change its value.
+The store is authoritative, unless etcd is configured. The first voter opens a vote and determines who may vote. A voter
+cannot change its value.
 
     open -> decided   more than half of all voters have voted for the same value
          -> tied      no value can get a majority any more

@@ -1,7 +1,7 @@
 """`event.group.*` and `event.dead.*`: consumer groups and their dead letters.
 
 A consumer group is a subscriber's position in the event log, with one cursor per partition. A dead letter is an event
-that it failed to handle. A gap is a range of events that were deleted before it had read them.
+that the group failed to handle. A gap is a range of events that were deleted before the group had read them.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Every 200 ms a server requests `/ping` from three others, in turn. When a server is late or its state changes, all
 servers probe it at once, so that they soon agree.
 
-A server that was never reached is unknown, not lost: its advertised URL may be wrong, or a firewall in between. It is
+A server that was never reached is unknown, not lost: its advertised URL may be wrong, or a firewall may block it. It is
 also unknown while another server answers at its URL, which may be a load balancer's URL.
 """
 

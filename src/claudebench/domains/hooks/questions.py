@@ -1,9 +1,10 @@
 """Asks a user about tool calls, in the queue of all questions and beside the permission dialogs of agents.
 
-An agent sends up to three events for a call: before it, when its dialog asks the user, and after the call. The second
-one does not contain the id of the call, so the server keeps the latest calls in memory. After a restart, or if these
-events reach different servers, a question only lacks the reason of the guard, and it stays in the queue until its
-session ends. A client chooses the ids of its sessions and calls, so each key in memory contains the member.
+An agent sends up to three events for a call: before the call, when the agent's dialog asks the user, and after the
+call. The second event does not contain the id of the call, so the server keeps the latest calls in memory. After a
+restart, or if these events reach different servers, the question is still asked, but it lacks the guard's reason and
+stays in the queue until its session ends. A client chooses the ids of its sessions and calls, so each key in memory
+contains the member.
 
 A dialog's kind is `open` if the agent shows it while the hook waits, `after` if it opens only after the hook's reply,
 and `none` if the agent cannot ask its user.

@@ -1,7 +1,8 @@
 """`instance.check_health`: which instances are alive, and which tasks the dead ones have lost.
 
-The store is authoritative. Every server declares instances dead all the time, so this command finds nothing that would
-be missed otherwise. It does the next step at once, waits until all tasks of dead instances are free, and reports them.
+The store is authoritative. Every server already checks for dead instances continuously, so this command finds nothing
+that would be missed otherwise. The command runs that check at once, waits until all tasks of dead instances are free,
+and reports them.
 """
 
 from __future__ import annotations

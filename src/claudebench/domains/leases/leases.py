@@ -1,7 +1,8 @@
 """`lease.*`: takes leases for the files that a tool call changes, and explains conflicts to the agent.
 
 Agents in one repository can have different workspaces: one was started in the directory above, or with another setting.
-Their leases must meet in one place, so they are in the workspace of the repository, or in its first editor's.
+To detect conflicts, all their leases are stored in one workspace: the repository's own, or else the workspace of the
+first agent that edits it.
 
 A lease reserves a file for one session, such as `claude-1`, and its subagents, such as `claude-1.2`. Absolute locations
 have the form `HOST:/path`. A workplace is the pair (repository, checkout).

@@ -1,7 +1,7 @@
 """`task.create_token`: a worker gives its program a token for one attempt of one task, instead of its own.
 
-The token is a signed identity, so nothing is stored. It has a part of the rights of the caller who requested it. The
-dispatcher admits it only while the attempt lasts.
+The token is a signed identity, so nothing is stored. It has a subset of the rights of the caller who requested it. The
+dispatcher accepts the token only while the attempt lasts.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """`limit.*`: rate limits that the operator has set, instead of the declared ones.
 
-Each server has them in memory, so that no call must read them from the store. It checks for changes twice a
-second, and less often while it is idle.
+Each server keeps these limits in memory, so that no call needs to read them from the store. The server checks for
+changes twice a second, and less often while it is idle.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Runs due schedules. Every server looks for them; the leader of the workspace runs them.
 
 An occurrence is missed if no server ran it within a minute, or before the next one was due. The setting `missed` of a
-schedule decides whether it still runs.
+schedule decides whether a missed occurrence still runs.
 """
 
 from __future__ import annotations

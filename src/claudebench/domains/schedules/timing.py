@@ -1,8 +1,8 @@
 """The times at which a schedule runs: cron expressions in a time zone, or a fixed interval.
 
 A cron expression matches local times. Where a clock change skips a local time, its run moves to the next valid minute;
-where it repeats one, the first counts. With `*` as the hour, the expression matches whenever the clock shows a matching
-minute, so it also runs in a repeated hour.
+where a local time occurs twice, only the first occurrence runs. With `*` as the hour, the expression matches whenever
+the clock shows a matching minute, so it also runs in a repeated hour.
 """
 
 from __future__ import annotations

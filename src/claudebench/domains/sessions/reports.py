@@ -1,7 +1,8 @@
 """What a program reports to the worker that runs it for a task.
 
-The worker holds the task and decides when the program has ended. Until then a report changes nothing, and the last one
-counts. It belongs to one attempt, by the epoch, and to one run within it (scripts/get_report.lua).
+The worker holds the task and decides its outcome after the program has ended. Until then a report changes nothing, and
+the last report counts. A report belongs to one attempt, identified by its epoch, and to one run within that attempt
+(scripts/get_report.lua).
 """
 
 from __future__ import annotations

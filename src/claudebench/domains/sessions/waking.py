@@ -1,4 +1,4 @@
-"""Wakes an idle session when a file that it was denied is free, or a task if it works through the list.
+"""Wakes an idle session when a file that it was denied is free, or a task is ready on the list that it works through.
 
 A turn costs money, so the script returns each reason for waking only once. Several reasons have no event, such as the
 end of a halt or of a delay. A waiting call therefore also reads the store once a second, or once a minute while the

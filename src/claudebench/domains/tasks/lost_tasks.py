@@ -1,7 +1,8 @@
 """`loss.review`: lists what the store has lost, creates lost tasks again, and accepts the losses.
 
 The repair of the record deletes the rows of lost tasks, but keeps their events, from which the tasks are built. The
-event of a new task names the lost one as its cause. Until it is recorded, an idempotency key prevents a second task.
+event of a new task names the lost task as its cause. Until that event is recorded, an idempotency key prevents a second
+task.
 """
 
 from __future__ import annotations

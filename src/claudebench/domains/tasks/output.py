@@ -1,6 +1,6 @@
 """`task.report` and `task.output`: the progress and the output of a task.
 
-Output is stored only as events. It is read from the SQL record, or from the event log on a server without one.
+Output is stored only as events. It is read from the SQL record, or from the event log on a server without a record.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     distributed   workers pull the most urgent task that they can do
     centralized   the leader reserves tasks for the workers with the least load
-    hybrid        the leader reserves tasks likewise, and workers without one pull
+    hybrid        the leader reserves tasks likewise, and workers without a reserved task pull
 
 The store is authoritative: the scripts `claim` and `place` read the current strategy, so no server can follow an
 outdated one. Agent sessions pull under all three, since they work when their user wants it.

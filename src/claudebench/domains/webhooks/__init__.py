@@ -5,6 +5,7 @@
     response 410     -> disabled    webhook.disabled    deletes the consumer group
     remove           -> deleted     webhook.removed     deletes secrets, consumer group and dead letters
 
-The same script writes the webhook and its consumer group, so a server never registers one. Before each attempt the
-server reads the current state of the webhook. Before each connection it checks the resolved address (`allowed_hosts`).
+The same script writes the webhook and its consumer group, so a server never has to register the group. Before each
+attempt the server reads the current state of the webhook. Before each connection it checks the resolved address
+(`allowed_hosts`).
 """

@@ -1,7 +1,7 @@
 """Checks whether a command matches a `[[rule.command]]` table.
 
-The conditions on where it runs are here: its directory, variables and servers, and its place in the line. The others
-are in `word_conditions` and `file_conditions`.
+The conditions on where the command runs are here: its directory, variables and servers, and its place in the line. The
+other conditions are in `word_conditions` and `file_conditions`.
 
 A table (`match`) is a section of a rules file, and names in backticks below are its keys. A condition is only called if
 the table sets one of its keys. `context.budget` limits the work for one call, and raises when it is used up.

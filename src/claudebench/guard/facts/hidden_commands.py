@@ -1,7 +1,8 @@
 """Finds commands in the arguments of other programs: `firejail rm -rf ~`, `tox exec -- ...`, `foo --hook='rm -rf ~'`.
 
-The program may run them or not, so the user decides about those that a rule stops. Arguments that the parser has
-followed already are not searched, nor are those that are data (see `claudebench.shell.programs.data_arguments`).
+The program may or may not run such a command, so if a rule would stop the command, the user decides. Arguments that the
+parser has followed already are not searched, nor are those that are data (see
+`claudebench.shell.programs.data_arguments`).
 """
 
 from __future__ import annotations

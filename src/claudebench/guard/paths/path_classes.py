@@ -1,6 +1,6 @@
 """The classes that follow from the name of a path alone, such as `home` or `credentials`.
 
-`call_paths` adds those that depend on the disk, the repository and the data directory of the server.
+`call_paths` adds the classes that depend on the disk, the repository and the data directory of the server.
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ packs         names of rule packs that apply, such as "aws"
 [[exception]] commands that a rule of an outer file does not apply to, see `exceptions.py`
 [[hook]]      enables or disables a hook by name
 
-A file can come from an untrusted repository. The time of `tomli` grows with the square of the parts of a dotted key,
-and each part takes memory. So keys, values and tables are counted first, in a copy without strings and comments.
+A file can come from an untrusted repository. `tomli`'s parsing time is quadratic in the number of parts in a dotted
+key, and each part takes memory. So keys, values and tables are counted first, in a copy without strings and comments.
 """
 
 from __future__ import annotations

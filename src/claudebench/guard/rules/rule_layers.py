@@ -2,8 +2,8 @@
 
 There are several layers: the built-in rules, the user's file (~/.config/claudebench/rules.toml), and
 `.claudebench/rules.toml` of each folder above the call, the outermost first. Each layer adds rules and overrides the
-actions of earlier ones. A repository's file can only make them stricter, unless the operator has signed its exact text
-(`signature.py`).
+actions of earlier layers' rules. A repository's file can only make the rules stricter, unless the operator has signed
+its exact text (`signature.py`).
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 Files are checked for changes once in `CHECK_INTERVAL_S`. A file that becomes unreadable keeps its last valid rules in
 force. If it never had any, the user decides every call. A deleted file has no rules: its owner may delete it.
 
-If the call's folder is named through a symbolic link, the files above the link apply too, and can only tighten.
+If the call's folder is named through a symbolic link, the files above the link apply too, and can only tighten the
+rules.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 A secret is recognised by its position in a known command, URL or header, by the name before it, by the prefix of a
 known kind of token, or because it looks random. Hexadecimal text is kept, since most of it is hashes and ids.
 
-Whoever writes a command line can make any part of it look like a secret. There, a mask covers one run of plain
-characters, so it hides no operator, expansion or second word, in any language and at any depth of quotes.
+Whoever writes a command line can make any part of it look like a secret. In a command line, a mask therefore covers
+only one run of plain characters, so it hides no operator, expansion or second word, in any language and at any depth of
+quotes.
 """
 
 from __future__ import annotations

@@ -2,12 +2,13 @@
 
 `claudebench open` exchanges a token for a code. The browser exchanges the code for a cookie with the identity of the
 token, and for a session key. Browsers send cookies to all ports of a host, also to the development server of an agent.
-So the cookie alone is enough to read, and to change what an agent may change. For a user's commands, a page also
-sends the session key, which is in the local storage of the browser: only pages of the same port can read that.
+So the cookie alone grants only an agent's rights: to read, and to change what an agent may change. For a user's
+commands, a page also sends the session key, which is in the local storage of the browser: only pages of the same port
+can read that.
 
 Codes, cookies and session keys are signatures with the tokens of the server and of the member. They are valid for all
-servers with the same tokens, and end when one of these changes. The store has the hashes of unused codes, so each works
-once in a fleet.
+servers with the same tokens, and end when one of these tokens changes. The store has the hashes of unused codes, so
+each works once in a fleet.
 """
 
 from __future__ import annotations

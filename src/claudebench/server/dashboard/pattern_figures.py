@@ -1,7 +1,7 @@
 """The measurements of the page of patterns: `pattern-figures.json` in the data directory.
 
 `claudebench bench patterns` writes this file, and each run replaces it. A figure that was not measured is absent.
-Until then, the page shows the file of this name in the package, which `scripts/measurements.py` writes.
+Before the first run, the page shows the file of this name in the package, which `scripts/measurements.py` writes.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each line is a JSON object, an `Update`, and there is one at least every second. The stream carries no content: after an
 interruption the page is requested again and is complete. One task reads the store for all streams of an identity, and
-only while there is one.
+only while such a stream is open.
 """
 
 from __future__ import annotations

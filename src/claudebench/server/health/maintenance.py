@@ -1,6 +1,7 @@
 """Checks the store's schema version and memory, and continues the work of dead processes.
 
-Both run twice a second while the store is being written to, and less often while the server is idle.
+The checks and the recovery run twice a second while the store is being written to, and less often while the server is
+idle.
 """
 
 from __future__ import annotations

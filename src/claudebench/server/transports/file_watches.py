@@ -1,8 +1,8 @@
 """Makes Claude Code report the changes that others make to the files of its session.
 
 Claude Code watches the files that the replies to SessionStart and FileChanged name. A session therefore watches one
-file of the server: the list of its edited files. When this list grows, Claude Code reports it, and the reply names all
-files.
+file of the server: the list of its edited files. When this list grows, Claude Code sends FileChanged, and the server's
+reply names all the files to watch.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """HTTP/1.1 (RFC 9112) on a listening socket: connections, their limits, and the order of requests and responses.
 
-httptools parses. Each request is handled in a task of its own, as soon as its head has arrived and the client has read
-the responses before it. A response is sent in one write.
+httptools parses the requests. Each request is handled in a task of its own, as soon as its head has arrived and the
+client has read the responses before it. A response is sent in one write.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Clients of a revision up to 2025-11-25 send `initialize` first. From 2026-07-28 on, each request carries its revision in
 `params._meta` and repeats its method in headers. The server keeps nothing between the requests of either kind, so no
-client notices its restart.
+client notices a server restart.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Connections on which the server writes without end: a chunked response, and a WebSocket (RFC 6455).
 
-Events go to hundreds of them, so both take data that is already encoded, and no write blocks (docs/adr/0113).
+Events go to hundreds of connections, so both kinds take data that is already encoded, and no write blocks
+(docs/adr/0113).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """AppleScript: the shell code that it runs or types, and the files that it deletes.
 
-The code is searched for the commands that do this. Rules see the code itself as an argument of `osascript`.
+The code is searched for the commands that have these effects. Rules see the code itself as an argument of `osascript`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Which arguments of a program are data, and which may be a command that it runs.
 
 The guard judges the arguments of an unknown program as a command: `firejail rm -rf ~`. `echo rm -rf ~` and
-`brew install rm` name one without running it. The tables list such programs, subcommands and options.
+`brew install rm` name a command without running it. The tables list such programs, subcommands and options.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Chooses the program for a run, and pauses a program that cannot work, so that no task is blamed for it.
 
-Each program has a circuit breaker. A usage limit opens it until the reset, and so do five different tasks in a row that
-fail at once. When the pause is over, one run goes first, as a probe. If it fails in the same way, the next pause is
-twice as long. A worker whose programs are all paused claims nothing.
+Each program has a circuit breaker. A usage limit opens it until that limit resets, and so do five different tasks in a
+row that fail at once. When the pause is over, one run goes first, as a probe. If it fails in the same way, the next
+pause is twice as long as the previous one. A worker whose programs are all paused claims nothing.
 
 Pauses follow the wall clock, because the monotonic one stands still while a laptop sleeps.
 """

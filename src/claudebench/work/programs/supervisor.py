@@ -2,13 +2,14 @@
 
     python -I -S supervisor.py WORKER_PIPE PROGRAM ARG...
 
-It exits like the program: with its exit code, or 128 + N after signal N. SIGTERM ends the program early. Each process
-gets SIGTERM first, and SIGKILL ten seconds later, or after a second SIGTERM.
+The supervisor exits like the program: with its exit code, or 128 + N after signal N. SIGTERM ends the program early.
+Each process gets SIGTERM first, and SIGKILL ten seconds later, or after a second SIGTERM.
 
-The other end of WORKER_PIPE belongs to the worker only. When it closes, the worker has ended, and all processes are
-killed at once, because another worker will get the task.
+The other end of WORKER_PIPE belongs to the worker only. When the pipe closes, the worker has ended, and all processes
+are killed at once, because another worker will get the task.
 
-On Linux this includes processes that have left the process group, on other systems only the members of the group.
+On Linux the supervisor also ends processes that have left the process group. On other systems it ends only the members
+of the group.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """The directory of a worktree: its files, its setup, and who made which file.
 
-An agent can change everything in it. So git is never left to find the repository from there, runs only plumbing that
-enters no nested repository, and `attach` rewrites the worktree's files in `.git` before each use.
+An agent can change everything in the directory. So git is always given the repository's path, and runs only plumbing
+commands that enter no nested repository. In addition, `attach` rewrites the worktree's files in `.git` before each use.
 
-`.git/claudebench-tasks/NAME.json` is the record. A step that takes several writes is recorded before it begins, and is
-repeated after a kill.
+`.git/claudebench-tasks/NAME.json` records the worktree's state. A step that takes several writes is recorded before it
+begins, and is repeated after a kill.
 """
 
 from __future__ import annotations

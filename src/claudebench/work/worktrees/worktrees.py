@@ -1,7 +1,7 @@
 """Gives each task a Git worktree with a branch of its own, next to the repository: `shop.worktrees/t-17`.
 
 The next attempt at a task continues in its worktree. Another task with the same id, of another server or after a reset,
-gets another one. `.git/claudebench-tasks/t-17.lock` is locked until all processes of an attempt have ended.
+gets a different worktree. `.git/claudebench-tasks/t-17.lock` is locked until all processes of an attempt have ended.
 The check has a worktree of its own, in which no agent runs.
 """
 

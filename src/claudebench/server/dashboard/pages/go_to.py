@@ -1,6 +1,6 @@
 """The page `/go`: pages, repositories, agents and tasks that contain a text. The dialog "Go to" shows its results.
 
-Of the tasks, it looks at those that changed last.
+Only the most recently changed tasks are searched.
 """
 
 from __future__ import annotations
