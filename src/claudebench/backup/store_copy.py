@@ -76,7 +76,10 @@ async def save_snapshot(connection: Connection, data_dir: Path, folder: Path) ->
 
 
 async def _save_snapshot(connection: Connection, data_dir: Path, folder: Path) -> Path:
-    """Start a background save, wait for its end, and move the file to `folder`. The caller holds the lock."""
+    """Start a background save, wait for its end, and move the file to `folder`.
+
+    The caller holds `lock(data_dir)`, which keeps other backups from using the engine's snapshot file meanwhile.
+    """
     snapshot = data_dir / ENGINE_SNAPSHOT_FILE
     before = await _wait_until_idle(connection)
     await connection.command("BGSAVE", "SCHEDULE")

@@ -107,7 +107,7 @@ class StorePipeline:
         return int(fields["used_memory"])
 
     def _read_reply(self, command: StoreCommand) -> Any:
-        while (reply := self._reader.gets()) is False:
+        while (reply := self._reader.gets()) is False:  # False: no complete reply yet
             data = self._socket.recv(1 << 16)
             if not data:
                 raise ConnectionResetError("the store closed the connection")

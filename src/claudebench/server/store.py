@@ -137,7 +137,7 @@ class ServerStore:
         file = WitnessFile(path, must_sync=is_embedded and not is_synced, is_store_synced=is_synced)
         closing.callback(file.close)
         self.halts_file = None
-        if file.path and not self._child:
+        if file.path and not self._child:  # no path: the witness keeps its entries only in memory
             self.halts_file = file.path.with_name(f"halts{suffix}.json")
         witness = Witness(self.connection, file, servers.name, lambda: servers.processes, is_embedded=is_only_writer)
         closing.push_async_callback(witness.stop)

@@ -93,7 +93,8 @@ class ServerStarter:
     ) -> tuple[str, Popen[bytes]]:
         """Start a server and wait until it is ready. Return its URL, or '' if it has exited, and its process.
 
-        The caller holds the lock. `listener` is a socket that already listens on the server's port; it is closed here.
+        The caller holds `start.lock`. `listener` is a socket that already listens on the server's port; it is closed
+        here.
         """
         import subprocess
 
@@ -181,7 +182,7 @@ class ServerStarter:
             if obstacle := self.find_obstacle():
                 return obstacle
             if state.get("at", 0) > began and state.get("failure"):
-                return str(state["failure"])  # another attempt failed while we waited for the lock
+                return str(state["failure"])  # another attempt failed while we waited for `start.lock`
             was_stable = not state.get("failure") and time() - state.get("at", 0) > STABLE_AFTER_S
             attempts = 1 if was_stable else state["attempts"] + 1
             if attempts > ATTEMPTS_MAX:

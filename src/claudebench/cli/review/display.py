@@ -152,7 +152,7 @@ def _describe_change(item: ReviewItem) -> Iterator[Line]:
 def _title(item: ReviewItem) -> str:
     """Return a task's row: its id, state, text, size and usage."""
     label = ""
-    if item.group:
+    if item.group:  # a task with nothing to review has no group
         label = GROUPS[item.group].singular.removesuffix(f" on {LANDED}")
     elif item.commit:
         label = "merged"

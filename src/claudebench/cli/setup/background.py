@@ -318,7 +318,7 @@ def stop(data_dir: str | None, json: bool) -> None:
     path = load(data_dir=data_dir).data_dir
     starter = ServerStarter(path)
     starter.set_state(stopped=True)  # blocks automatic starts
-    was_running = stop_server(path)  # before taking the lock, which a hanging start would never release
+    was_running = stop_server(path)  # before taking `start.lock`, which a hanging start would never release
     if starter.read(REMEMBERED):
         with starter.lock():  # a start may have been under way
             starter.set_state(stopped=True)

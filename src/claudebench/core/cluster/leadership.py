@@ -107,7 +107,7 @@ class Leadership:
     _next_call_s: dict[str, float] = field(default_factory=dict)  # by workspace: when `lead` next calls the store
 
     async def lead(self, workspace: str) -> RoleLease | None:
-        """Return the lease if this server is, or now becomes, the leader; else None.
+        """Return the workspace's leader lease if this server is, or now becomes, the leader; else None.
 
         Call it at least every `RENEW_EVERY_S` seconds to stay the leader. It calls the store about that often, and when
         the lease of another leader can have ended.
@@ -120,7 +120,7 @@ class Leadership:
         return self.leases.get(workspace)
 
     async def _elect(self, workspace: str) -> None:
-        """Try to take or renew the lease, and set the time of the next attempt."""
+        """Try to take or renew the workspace's leader lease, and set the time of the next attempt."""
         began_s = self.clock()
         current = await self.election.take(workspace, self.server)
         if current.server == self.server:

@@ -59,7 +59,7 @@ class HeldPartition:
     """
 
     cursor: Cursor
-    until_s: float  # the end of the lease, by this process's clock
+    until_s: float  # the end of the partition lease, by this process's clock
     seen: str
     committed: str
     handled: str = ""
@@ -94,7 +94,7 @@ class HeldPartition:
         self.work.set()
 
     def renew(self, until_s: float) -> None:
-        """Extend the lease, and wake the worker if it waits for that."""
+        """Extend the partition lease, and wake the worker if it waits for that."""
         self.until_s = until_s
         self.renewed.set()
         self.renewed.clear()
@@ -109,7 +109,7 @@ class ConsumerConfig:
         dead_letters: the retries that the consumer handles too.
         grace_s: how long running handlers may continue after a stop; None for no limit.
         epoch: the epoch of the component `events`; None if the delivery strategy cannot be switched.
-        commits_at_once: commit soon after each event, not only when the lease is renewed.
+        commits_at_once: commit soon after each event, not only when the partition lease is renewed.
         registers: create the group if it does not exist.
         read_recent: returns a page of events that this process has in memory, or None.
         on_stop: called when the consumer stops, before it waits for running handlers.

@@ -278,7 +278,7 @@ class EventDeliverer:
             await self._wait_before_retry(max(subscription.backoff.delay_s(attempt), after_s), lease)
 
     async def _wait_before_retry(self, delay_s: float, lease: PartitionLease | None) -> None:
-        """Sleep for `delay_s` and renew the lease. Raise `PartitionReleased` as soon as `stop_retrying` is called."""
+        """Sleep for `delay_s` and renew the partition lease. Raise `PartitionReleased` upon `stop_retrying`."""
         while delay_s >= 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(delay_s, RENEW_EVERY_S)):
@@ -348,7 +348,7 @@ class EventDeliverer:
     async def _wait_for_slot(self, lease: PartitionLease | None) -> None:
         """Wait for a concurrency slot.
 
-        The lease is renewed as long as other attempts finish, so that a busy consumer does not look like a stuck one.
+        The partition lease is renewed as long as other attempts finish, so that a busy consumer does not look stuck.
         """
         slots = self._subscription.slots
         stats = self._subscription.stats

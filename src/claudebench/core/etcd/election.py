@@ -43,7 +43,7 @@ class EtcdElection:
                 return current
             # Each renewal installs the term again, because a failover of the store can lose it.
             installed = await self.store.take(workspace, server, current.term, leader["untilMs"])
-            if installed.server:
+            if installed.server:  # the store has accepted the term
                 return current
             refused_term = current.term  # the store has a higher term, from an earlier etcd
 
@@ -70,7 +70,7 @@ class EtcdElection:
 
 
 def _take(server: str, refused_term: int, leader: LeaderDocument | None, revision: int, now_ms: int) -> Decision:
-    """Give the lease to `server` if it holds it already or the lease has ended.
+    """Give the leader lease to `server` if it holds it already or the lease has ended.
 
     A new leader gets `revision` as its term. So does a leader whose term the store has refused. The reply is the leader
     and the remaining milliseconds of its lease.

@@ -104,7 +104,7 @@ class Reconciler:
         self._resuming: asyncio.Task[None] | None = None
         self._stopping: asyncio.Task[None] | None = None
         self._woken = asyncio.Event()  # makes `_poll` call the store now
-        self._changed = asyncio.Event()  # the desired state or the lease's validity has changed: reconcile again
+        self._changed = asyncio.Event()  # the desired state or the membership lease's validity has changed
         self._renewed = asyncio.Event()  # the membership lease was renewed
 
     @property
@@ -164,7 +164,7 @@ class Reconciler:
 
     async def _sync(self) -> None:
         """Renew the membership and read the desired state. During a switchover, offer to take over as coordinator."""
-        # The lease counts from before the request, so that it never outlasts the membership in the store.
+        # Our membership lease counts from before the request, so that it never outlasts the membership in the store.
         requested_s = monotonic()
         lease_ms = self._timing.lease_ms
         desired = await self._components.follow(self._workspace, self._component, self._process, lease_ms, self.status)
@@ -189,7 +189,7 @@ class Reconciler:
             _log_not_resumed("this process could not resume a switchover", component=self._component, error=str(error))
 
     async def _watch_lease(self) -> None:
-        """Trigger a reconciliation when the lease expires."""
+        """Trigger a reconciliation when this process's membership lease expires."""
         while True:
             left_s = self._lease_until_s - monotonic()
             if left_s > 0:

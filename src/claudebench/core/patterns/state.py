@@ -151,7 +151,7 @@ class ComponentStore:
 
         Raises:
             LimitReached: the component has 1,000 members.
-            ValueError: the process name or the lease is out of bounds.
+            ValueError: the process name or `lease_ms` is out of bounds.
         """
         if not _PROCESS_NAME.match(process) or not 0 < lease_ms <= MEMBER_MAX_MS:
             raise ValueError(

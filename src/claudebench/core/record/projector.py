@@ -273,7 +273,7 @@ class Projector:
             self.events_before_rebuild = None
 
     async def _run_as_holder(self, lease: RoleLease) -> None:
-        """Write batches until the lease is lost. If writes keep failing, give the role to another server."""
+        """Write batches until the projector lease is lost. If writes keep failing, give the role to another server."""
         self.progress.clear()
         self.unread.update(self.known_workspaces())
         renewal = asyncio.create_task(self._renew_lease(lease), name="projector lease")
@@ -317,7 +317,7 @@ class Projector:
             await self._handle_error(error)
 
     async def _renew_lease(self, lease: RoleLease) -> None:
-        """Renew the lease until another server holds the role or the lease has expired."""
+        """Renew the projector lease until another server holds the role or the lease has expired."""
         expires_at_s = monotonic() + LEASE_MS / 1000
         while monotonic() < expires_at_s:
             with suppress(ClaudeBenchError):

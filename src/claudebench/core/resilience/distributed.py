@@ -1,8 +1,11 @@
 """The distributed strategy: the first script of a command also checks its rate limits and circuit in the store.
 
-So the check needs no round trip, and all servers together never exceed a limit. Some commands run no script, run
-several at once, or begin with another command. They are checked before they run, by a separate store call. The first
-call of each command is checked in this way, and shows whether the next ones need it.
+So the check needs no round trip of its own. Some commands run no script, run several at once, or begin with another
+command. They are checked before they run, by a separate store call. The first call of each command is checked in this
+way, and shows whether the next ones need it.
+
+While the store replies, all servers together stay within each limit. While it is silent (disconnected or too slow),
+each server counts calls in its own memory, so together they can exceed a limit.
 
 Each server also has a copy of the circuits (`SharedCircuits`), and refuses the calls of open ones without the store.
 """
@@ -44,7 +47,8 @@ class DistributedStrategy:
     def __init__(self, dependencies: ResilienceDependencies, scope: ResilienceScope) -> None:
         self.dependencies = dependencies
         self.scope = scope
-        self.begins_with_script: dict[str, bool] = {}  # by command, after its first call
+        # By command: whether its calls begin with a script. A command is absent until one of its calls has succeeded.
+        self.begins_with_script: dict[str, bool] = {}
         self._circuits = SharedCircuits(dependencies, scope)
         self.store = StoreDecision(dependencies, scope.workspace, scope.local)
 
@@ -76,16 +80,21 @@ class DistributedStrategy:
             return await self._circuits.admit(demand)
         permit = await self._circuits.admit(demand)
         if not demand.quotas and SCRIPT_CHECK.get():
-            return permit  # a call inside a command, whose first script may be this call's script
-        begins_with_script = self.begins_with_script.get(demand.command)  # None at the first call
+            # This call is nested in another command and has no rate limit. Its script may be the outer command's first
+            # one, which must carry the outer command's check. A check for this call would replace that one.
+            return permit
+        begins_with_script = self.begins_with_script.get(demand.command, False)
         encoded = encode_demand(demand, is_probe=permit.probe > 0)
         if not begins_with_script:  # decide now, in a separate store call
+            is_first_call = demand.command not in self.begins_with_script
             try:
                 await self.store.decide(demand, encoded)
             except BaseException:
                 self._circuits.report(permit, CallResult.IGNORED)
                 raise
-            if begins_with_script is False or not demand.command:
+            # A demand names its command only if a script may decide. A call whose result is shared names none.
+            must_decide_before_running = not demand.command
+            if must_decide_before_running or not is_first_call:
                 return permit
             # The command's first call is admitted. An empty check finds out whether it begins with a script.
             encoded = NOTHING

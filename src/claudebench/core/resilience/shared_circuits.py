@@ -223,7 +223,7 @@ class SharedCircuits:
         if self._copy.is_store_available:
             self._copy.circuits.refuse_open(name, breaker, self._local.clock())
             if admission := await self._admit_in_store(name, breaker):
-                if admission.wait_ms:
+                if admission.wait_ms:  # the store has refused the call
                     raise circuit_open(name, admission.wait_ms / 1000, admission.cause.decode())
                 return Permit(name, breaker, admission.change, admission.probe)
         return self._local.circuits.admit(name, breaker, self._local.clock())

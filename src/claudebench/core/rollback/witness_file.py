@@ -55,7 +55,7 @@ class WitnessFile:
     """
 
     def __init__(self, path: Path, *, must_sync: bool, is_store_synced: bool = False) -> None:
-        """Open, lock and read the file. If another server holds the lock, keep the entries only in memory."""
+        """Open, lock and read the file. If another server has locked it, keep the entries only in memory."""
         self._must_sync = must_sync
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.path: Path | None = path

@@ -74,10 +74,11 @@ class Dispatcher:
             caller = replace(caller, metadata=_with_full_instance_id(caller.metadata, who))
         command = bound.command
         metadata = caller.metadata
-        turn = caller.turn
+        turn = caller.turn  # the call's place in the order of its batch; None outside a batch
+        is_from_client = bool(caller.transport)  # a call inside the server has no transport
         with begin_command(name, caller.workspace, metadata.traceparent, is_only=turn is None) as span:
             agent = metadata.instance_id or metadata.session_id
-            if span is not NO_SPAN and caller.transport and agent:
+            if span is not NO_SPAN and is_from_client and agent:
                 span.add(agent=agent)
             context = Context(self, caller)
             started = perf_counter_ns()
@@ -86,15 +87,14 @@ class Dispatcher:
                 request = _accept(bound, params, context)
                 if who.task:
                     request = await self._limit_to_task(request, caller)
-                if command.policy.cache and caller.transport:
+                if command.policy.cache and is_from_client:
                     return await self._run_shared(bound, request, caller)
                 arguments = (request, context)
-                is_limited = bool(caller.transport)  # calls inside the server have no rate limit
-                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_limited)
+                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_from_client)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
                 is_masked = command.right == "read" or who.is_phone  # the reply to an answer contains its task
-                if is_masked and caller.transport and self._mask and not _may_see_secrets(name, result, who):
+                if is_masked and is_from_client and self._mask and not _may_see_secrets(name, result, who):
                     result = await self._mask(result, name)
                 return CommandResult(result, context.position)
             except ClaudeBenchError as error:
@@ -111,7 +111,7 @@ class Dispatcher:
                 if code:
                     record_failure(code)
                 bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
-                if who.role in PERSONS and command.needs_person and self._security_events and caller.transport:
+                if who.role in PERSONS and command.needs_person and self._security_events and is_from_client:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)
 
     async def _limit_to_task(self, request: Any, caller: Caller) -> Any:

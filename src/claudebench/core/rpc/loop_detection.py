@@ -101,6 +101,7 @@ class LoopDetector:
         """
         call = (self._clock(), caller.metadata.idempotency_key)
         counted: list[tuple[RecentCalls, int]] = []
+        # Calls inside the server (no `transport`) and items of a stored batch (`batch_creator`) are not counted.
         if tasks and self._is_enabled and caller.transport and caller.batch_creator is None:
             creator = (caller.workspace, caller.limit_key)
             counted = [(self._equal_tasks, hash((creator, _encode(task)))) for task in tasks]

@@ -120,7 +120,7 @@ class SecurityEventRecorder:
 
     def record_denied_command(self, command: str, caller: Caller, error: ClaudeBenchError) -> None:
         """Record the error of a command if access was denied; ignore other errors."""
-        if error.code in DENIED_CODES and caller.transport:
+        if error.code in DENIED_CODES and caller.transport:  # a call inside the server has no transport
             kind = "role" if error.code == Unauthorized.code else "hook"
             self.record(
                 _command_event("security.access_denied", command, caller, kind, code=error.code, message=error.message)

@@ -123,7 +123,7 @@ def _commands(path: Path) -> Iterator[list[bytes]]:
             if not chunk:
                 break
             reader.feed(chunk)
-            while (command := reader.gets()) is not False:
+            while (command := reader.gets()) is not False:  # False: no complete command yet
                 if type(command) is not list or not command or type(command[0]) is not bytes:
                     raise hiredis.ProtocolError("not a command")
                 yield command

@@ -254,7 +254,7 @@ async def _read_replies(reader: asyncio.StreamReader, count: int) -> list[Any]:
         if not (data := await reader.read(65536)):
             raise ConnectionResetError("the store closed the connection")
         parser.feed(data)
-        while (reply := parser.gets()) is not False:
+        while (reply := parser.gets()) is not False:  # False: no complete reply yet
             replies.append(reply)
     return replies
 

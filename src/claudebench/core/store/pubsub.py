@@ -143,7 +143,7 @@ class _PubSubProtocol(StoreSocket):
         self.last_received_s = monotonic()
         self._reader.feed(data)
         try:
-            while (reply := self._reader.gets()) is not False:
+            while (reply := self._reader.gets()) is not False:  # False: no complete reply yet
                 if isinstance(reply, hiredis.ReplyError):
                     self.abort()
                     return

@@ -271,7 +271,7 @@ class RespProtocol(StoreSocket):
             self._silent_since_ns = last_reply_ns
             self._silent_until_ns = now
         try:
-            while (reply := self._reader.gets()) is not False:
+            while (reply := self._reader.gets()) is not False:  # False: no complete reply yet
                 self._settle(self.calls.popleft(), reply, now)
             self.on_replies()
         except (hiredis.ProtocolError, IndexError) as error:

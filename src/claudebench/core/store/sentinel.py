@@ -109,7 +109,7 @@ async def _poll(sentinels: Sentinels, seed: tuple[str, int]) -> AsyncGenerator[P
     async def send(*command: str) -> Any:
         writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]
         async with asyncio.timeout(REPLY_WITHIN_S):
-            while (reply := parser.gets()) is False:
+            while (reply := parser.gets()) is False:  # False: no complete reply yet
                 if not (data := await reader.read(65_536)):
                     raise ConnectionResetError("the connection was closed")
                 parser.feed(data)

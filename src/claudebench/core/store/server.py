@@ -132,7 +132,11 @@ class EmbeddedStore:
             raise
 
     async def _stop(self) -> None:
-        """Stop the store and remove it from the lock file. Raise `Unavailable` if it could not write all changes."""
+        """Stop the store and remove it from the data directory's lock file.
+
+        Raises:
+            Unavailable: the store could not write all changes.
+        """
         if self._restart_task:
             self._restart_task.cancel()
             await asyncio.wait([self._restart_task])

@@ -98,7 +98,7 @@ class OtlpSender:
     def is_sampled(self, trace_id: str, parent_is_sampled: bool | None) -> bool:  # noqa: FBT001 - see `Tracer.sample`
         """Apply the sampler of `OTEL_TRACES_SAMPLER` to a new trace, or to one that a client began."""
         parent = None
-        if parent_is_sampled is not None:
+        if parent_is_sampled is not None:  # None for a new trace, which has no parent
             context = SpanContext(int(trace_id, 16), 1, is_remote=True, trace_flags=TraceFlags(parent_is_sampled))
             parent = trace.set_span_in_context(NonRecordingSpan(context))
         result = self._provider.sampler.should_sample(parent, int(trace_id, 16), "")

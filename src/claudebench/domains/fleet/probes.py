@@ -72,6 +72,7 @@ class ServerProbes:
                     self._update_others()
                     for server in self._next_servers():
                         probes.create_task(self._probe(server))
+                    # `sides` is empty unless a network partition is detected.
                     if (self.others or self.partition.sides) and monotonic() >= self._report_at_s:
                         await self._report()
                     await asyncio.sleep(PROBE_EVERY_S if self.others else REPORT_EVERY_S)

@@ -190,6 +190,7 @@ class HookReports:
         """Append an event, and return the unread messages of the actor as text for its model, '' for none."""
         position, *unread = await self.connection.change(APPEND, origin, type_, subject, payload)
         messages = [_decode_message(message) for message in unread]
+        # `by` is empty for a notice from ClaudeBench itself.
         lines = [str(message) for message in messages if not message.by]
         if others := [str(message) for message in messages if message.by]:
             lines += [MESSAGES_HEADING, *others, MESSAGES_ANSWER]

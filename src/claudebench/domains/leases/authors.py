@@ -50,7 +50,7 @@ def keep_uncommitted(candidates: Iterable[tuple[AuthoredFile, set[str]]]) -> lis
 
 
 def _has_changes(lease: AuthoredFile, files: CommittedFiles) -> bool:
-    """Return whether the file still has uncommitted changes that were made during the lease."""
+    """Return whether the file still has uncommitted changes that were made while the session leased it."""
     began_s = time() - lease.began_ago_ms / 1000
     ended_s = time() - lease.ended_ago_ms / 1000
     changed_s = float("inf")

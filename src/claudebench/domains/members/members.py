@@ -155,7 +155,7 @@ async def list_members(request: EmptyRequest, context: Context, members: Members
     visible = []
     for name, member in sorted(members.by_name.items()):
         shared = list(filter(context.identity.may_use, member.workspaces))
-        if shared or not member.workspaces:
+        if shared or not member.workspaces:  # a member without a list may use all workspaces
             visible.append(MemberInfo(name, member.role, shared))
     return MemberList(visible)
 
@@ -181,7 +181,7 @@ def _describe_change(type_: str, member: StoredMember, context: Context) -> Halt
     any event that goes to several logs.
     """
     origin = context.origin()
-    names = list(member.workspaces or [context.workspace])
+    names = list(member.workspaces or [context.workspace])  # if the member may use all, only the caller's log
     payload = msgspec.json.encode(MemberChanged(member.name, member.role, bool(member.workspaces))).decode()
     return HaltEvent(token_hex(8), type_, member.name, payload, names, origin.actor, origin.meta.decode())
 

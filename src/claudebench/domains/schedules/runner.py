@@ -113,7 +113,7 @@ class ScheduleRunner:
         if abs(offset_s - self._clock_offset_s) > CLOCK_JUMP_S:  # the clock of the store was set, or this machine slept
             self._clock_offset_s = offset_s
             self._check_at_s = dict.fromkeys(self._check_at_s, 0.0)  # check all workspaces now
-        if due.next_ms is None:
+        if due.next_ms is None:  # no schedule has a next run
             self._check_at_s.pop(workspace, None)
         else:
             self._check_at_s[workspace] = due.next_ms / 1000 - offset_s
@@ -147,7 +147,7 @@ class ScheduleRunner:
         """Run the occurrences of a schedule that are due, each with one script."""
         record = await self.store.get(lease.workspace, name, self.given_ms())
         schedule = record.schedule
-        if schedule.next_ms is None or schedule.next_ms > record.now_ms:
+        if schedule.next_ms is None or schedule.next_ms > record.now_ms:  # paused, or not due yet
             return
         if not schedule.zone:
             raise InvalidParams(schedule.problem)

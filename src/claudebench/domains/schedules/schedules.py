@@ -227,7 +227,7 @@ class ScheduleStore:
         """Set each active schedule to its first run after `due.now_ms`, and return how many this changed."""
         changes: list[Argument] = []
         for schedule in schedules:
-            if schedule.next_ms is not None and schedule.zone:
+            if schedule.next_ms is not None and schedule.zone:  # it is not paused, and its time zone is known
                 changes += (schedule.name, schedule.next_ms, schedule.timing.next_after(due.now_ms))
         return int(await self.connection.run(REPLAN, workspace, due.planned_ms, due.now_ms, *changes))
 

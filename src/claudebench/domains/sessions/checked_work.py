@@ -65,12 +65,12 @@ class WorkInspector:
         """Return `files`, `commit` and `check` for the result of a task, or nothing if the session changed no file.
 
         `n` is the task's number, or None for the session's current task. The store remembers this call, so an agent is
-        asked only once per attempt to run the check; after that, the work is reported as unchecked.
+        asked at most once per claim to run the check. Later calls report the work as unchecked if it has not passed.
 
         Raises:
-            Conflict: the check has to run. This happens once in an attempt.
+            Conflict: the check has to run. This happens at most once per claim.
         """
-        n, is_first_call, *leases = await self._connection.run(
+        task_number, is_first_call, *leases = await self._connection.run(
             CHANGED_FILES, origin.workspace, origin.given_ms, origin.actor, n or ""
         )
         by_checkout: dict[FileLocation, dict[str, float]] = {}
@@ -83,17 +83,19 @@ class WorkInspector:
         result: WorkFacts = {}
         for checkout, files in by_checkout.items():
             facts: WorkFacts = {"files": [*files], "check": "unchecked"}
-            check = ""
+            command_to_run = ""  # the check's command line, if the agent must still run it
             if self._checkouts.is_local(checkout):
                 top = checkout.checkout.partition(":")[2]  # from `host:path`
                 if not top:  # the files are in no repository
                     continue
                 with suppress(OSError, ValueError, ThreadsBusy):  # also a timeout, and a null character in a path
                     async with asyncio.timeout(WITHIN_S):
-                        facts, check = await self._inspect(top, files, commands)
-            if check and is_first_call:
-                raise Conflict(RUN_CHECK.format(n, check), reason="check")
-            if facts and result.get("check") != "unchecked":  # of several checkouts, an unchecked one counts
+                        facts, command_to_run = await self._inspect(top, files, commands)
+            if command_to_run and is_first_call:
+                raise Conflict(RUN_CHECK.format(task_number, command_to_run), reason="check")
+            # The result describes only one of the changed checkouts: the first unchecked one, or else the last one.
+            # So a check that passed in one checkout cannot hide unchecked work in another.
+            if facts and result.get("check") != "unchecked":
                 result = facts | {"files": [path[-PATH_MAX:] for path in sorted(facts["files"])[:FILES_MAX]]}
         return result
 

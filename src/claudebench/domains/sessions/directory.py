@@ -165,7 +165,7 @@ class SessionRegistration:
             parent = known.session
         else:
             parent = await self.register(request.with_clues(subagent_id="", subagent_type=""))
-        if not parent.instance_id:
+        if not parent.instance_id:  # the store did not answer
             return request.without_instance()
         return await self._store_session(request, parent.workspace, parent=parent.instance_id)
 
@@ -189,7 +189,7 @@ class SessionRegistration:
         """Give the session `unnamed`, so far known only by its process, the id from this request."""
         workspace = await self._assign_workspace(request, unnamed.workspace)
         session = await self._store_session(request, workspace, process=process, former_id=unnamed.session_id)
-        if session.instance_id:
+        if session.instance_id:  # it has no id if the store did not answer
             await self._store.delete_process(unnamed, process)
             # The id already had an instance, so the unnamed one is a duplicate.
             if session.instance_id != unnamed.instance_id:
@@ -314,6 +314,7 @@ class SessionDirectory:
         session = await self.find(clues, default_workspace, who)
         try:
             async with self._store.connection.timeout_when_away(FIND_WITHIN_S):
+                # A session has no instance id if the store did not answer.
                 if session.instance_id and not await self._store.observe(session):
                     self._known.set_ended(session)
                     session = await self.find(clues, default_workspace, who)
@@ -340,7 +341,7 @@ class SessionDirectory:
 
     def observe(self, session: Session, call: HookCall, result: Json, address: str) -> None:
         """Store what a session does, according to a hook and its result. The hook does not wait for it."""
-        if session.instance_id:
+        if session.instance_id:  # it has no id if the store did not answer
             self._activity.add(session, ObservedHook(call.command, call.params, result, address, call.exited))
 
     async def end(self, origin: Origin, instance: str, reason: str) -> Change[list[str]]:

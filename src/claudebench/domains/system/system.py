@@ -106,7 +106,7 @@ async def metrics(  # noqa: PLR0917 - the services
     reply = summarise(measured, events, tasks)
     if not server:
         reply.fleet = fleet
-    if record.projector:
+    if record.projector:  # this server keeps an SQL record
         reply.record_behind_ms = record.projector.behind_ms
     return reply
 

@@ -193,7 +193,7 @@ async def output(
     n = task_number(request.id)
     workspace = context.workspace
     range_ = await outputs.find_range(workspace, n)
-    if record.projector:
+    if record.projector:  # this server keeps an SQL record
         query = partial(read_record, workspace=workspace, n=n, after=request.after, end=range_.end)
         page = await record.read(workspace, query, range_.end, request.timeout_ms)
     else:

@@ -66,7 +66,7 @@ class TaskState(msgspec.Struct, array_like=True):
     attempts: int
     max_attempts: int
     sig: str  # the name of its queue, see `signature`
-    lease_ms: int  # the end of the lease
+    lease_ms: int  # when the holder's lease on the task ends
     ready_ms: int  # when the task became ready, or its attempt began
     created_ms: int
     updated_ms: int

@@ -140,6 +140,7 @@ class TraceMemory:
             name=span.name,
             server=self.server,
             workspace=part.workspace,
+            # `part.clock_offset_ns` is 0 until the part ends, and `span.ended_ns` until the span ends.
             begin_us=(span.started_ns + (part.clock_offset_ns or clock_offset_ns())) // 1000,
             duration_us=((span.ended_ns or perf_counter_ns()) - span.started_ns) // 1000,
             parent=span.parent_id,

@@ -186,7 +186,7 @@ async def apply(request: ApplyUndo, context: Context, events: UndoEvents, checko
     """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
     selection = await _build_selection(request, context, events.snapshots, checkouts)
     plan: model.UndoPlan = await events.snapshots.request("undo", selection, request.fingerprint)
-    if plan.undo_id:
+    if plan.undo_id:  # an undo that changed nothing has no id
         origin = msgspec.structs.replace(context.origin(), workspace=plan.workspace, idempotency=None)
         with suppress(ClaudeBenchError):  # the files are restored, so report success even if the store is down
             await events.record_undo(origin, request, plan)

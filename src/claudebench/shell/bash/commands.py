@@ -199,6 +199,7 @@ def _check_program_name(visitor: Visitor, command: CommandBuilder) -> None:
     """Mark the line as uncertain if the command's first word does not clearly identify a program."""
     name = command.words[0]
     if _GLOB.search(name.text) and name.text != "[":
+        # `directory` is empty unless the line has changed the working directory.
         is_known = bool(_BUILT_PROGRAM.fullmatch(name.text)) and not visitor.scope.directory
     else:
         is_known = name.sure or _has_known_name(visitor, command)

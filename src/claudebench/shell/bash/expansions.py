@@ -85,7 +85,7 @@ def _expand_prefixed(visitor: Visitor, node: ParameterExpansion) -> str:
         visitor.state.mark_uncertain("a variable refers to another variable")
     if _NAME.fullmatch(name) and not node.operator:
         return _expand_value(visitor, name, quoted=node.is_quoted)
-    return UNKNOWN if node.name else operand
+    return UNKNOWN if node.name else operand  # without a name, zsh takes the value from the operand
 
 
 def _expand_operand(visitor: Visitor, node: ParameterExpansion) -> str:

@@ -133,6 +133,7 @@ def _child_scope(visitor: Visitor, command: CommandBuilder, arguments: Sequence[
     outer = visitor.scope
     scope = Scope({}, outer.directory, outer.stdin, outer.upstream, outer.background)
     inherits = bool(command.words) and command.name in _INHERITING_PROGRAMS
+    # `environment` is None if a wrapper such as `sudo` drops the exported variables.
     if command.environment is not None and (inherits or not command.words):
         for name in outer.exported & outer.variables.keys():
             value = outer.variables[name]

@@ -178,7 +178,7 @@ class MergeQueue:
         if base:
             return change
         (landed,) = await log(self._git, "-1", commit)
-        if landed.trailers:
+        if landed.trailers:  # only the merge queue's commits, and copies of them, have these
             state, _, command = landed.trailers.get("Task-Check", "").partition(" ")
             change.commit = landed.id
             change.check = CheckResult("passed" if state == "passed" else "unchecked", fit(command, SUMMARY_BYTES_MAX))

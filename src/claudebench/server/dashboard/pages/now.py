@@ -161,7 +161,7 @@ def _to_be(count: int, *, is_past: bool = False) -> str:
 
 def _halted(attention: Attention) -> str:
     """Return whose agents are halted. A halt of all agents includes the others."""
-    first = min(attention.halts, key=lambda halt: halt.workspace)
+    first = min(attention.halts, key=lambda halt: halt.workspace)  # a halt of all workspaces has '', so it is first
     several = first.workspace and len(attention.halts) > 1
     return f"The agents of {len(attention.halts)} repositories" if several else halted_agents(first)
 

@@ -30,7 +30,7 @@ async def read_review(page: PageRequest) -> PageContent:
     groups = [await read_group(page, counts, status, NEWEST, ROWS_MAX) for status in STATUSES]
     task_rows = [row for group in groups for row in group.rows]
     all_rows = [ReviewPageRow(row.workspace, read_item(json.loads(encode_json(row.task)))) for row in task_rows]
-    counted = [row for row in all_rows if row.item.group]
+    counted = [row for row in all_rows if row.item.group]  # a task with nothing to review has no group
     rows = [row for row in counted if row.item.group != "open"]  # open tasks are counted, but not listed
     rows.sort(key=lambda row: row.item.order)
     # The index of the first row of each page, by page number.

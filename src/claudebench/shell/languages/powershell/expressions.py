@@ -166,7 +166,7 @@ def _member(shell: PowerShellVisitor, member: MemberAccess) -> Value:
     target = shell.evaluate(member.target)
     if name in _ADDING and isinstance(member.target, Variable):
         shell.variables[member.target.name] = union((target, *arguments))
-    if member.arguments is None:
+    if member.arguments is None:  # `target.name` without parentheses
         return _property(target, name)
     return call_method(shell, target, name, arguments)
 
