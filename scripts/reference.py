@@ -414,7 +414,7 @@ def _support(agent: str, events: dict[str, list[str]]) -> Iterator[tuple[str, st
     yield "The guard denies a call", supports("hook.pre_tool", decision="deny")
     yield "The guard changes a call", supports("hook.pre_tool", decision="rewrite")
     headless = HookSender(entrypoint=claude_code.PRINT)
-    terminal = HookSender(server=gemini.TERMINAL)
+    terminal = HookSender(host_and_query=gemini.TERMINAL)
     yield "The guard asks the user in the agent's dialog", QUESTIONS[can_ask(headless), can_ask(terminal)]
     has_dialogs = "hook.permission_request" in events
     yield "The agent's permission dialogs also appear in the approval queue", "yes" if has_dialogs else "no"

@@ -1,4 +1,4 @@
-"""The interface of an adapter."""
+"""The interface of an adapter, which translates between one agent's hook events and the server's commands."""
 
 from __future__ import annotations
 
@@ -31,13 +31,15 @@ class HookSender(msgspec.Struct, frozen=True, kw_only=True):
     """The details of a hook's HTTP request that are not part of the event.
 
     Args:
-        server: the Host header of the request, followed by `?` and the query of its URL if it has one.
+        host_and_query: the Host header and any query of the URL, such as `127.0.0.1:7420?can-ask=yes`. It has two uses.
+            Claude Code's adapter passes it to the check that changed settings still send hooks to this server. The
+            adapters of Gemini and Copilot look for `?can-ask=yes`, which means that the agent has a terminal.
         entrypoint: how Claude Code was started, such as `cli` in a terminal and `sdk-cli` by `claude -p`.
         is_nested: whether another Claude Code started this one, which may then have inherited its entrypoint.
         wait_s: how long the agent waits for the reply. 0, as with older settings, requires an immediate reply.
     """
 
-    server: str = ""
+    host_and_query: str = ""
     entrypoint: str = ""
     is_nested: bool = False
     wait_s: int = 0

@@ -75,7 +75,7 @@ def run_canary(agent: str, program: str, home: Path) -> CanaryResult:
     """
     with (
         tempfile.TemporaryDirectory(prefix="claudebench-check-", ignore_cleanup_errors=True) as folder,
-        ScriptedModel([]) as model,
+        ScriptedModel(calls=[]) as model,
     ):
         session: CanarySession = import_module(f"{KNOWN_AGENTS[agent].package}.canary").session(home, model.url)
         url_match = _SERVER_URL.search("\n".join(session.settings.values()))

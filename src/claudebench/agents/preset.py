@@ -24,7 +24,7 @@ class Preset(ABC):
 
     usual_options: str
     """The options that let the agent edit files, run commands and print JSON, separated by spaces."""
-    resume_option: str
+    resume_option: str  # the option that takes the id of a conversation to resume, such as `--resume`
     switches = "(?!)"  # matches nothing
     """A regular expression for the options, and the variables as `NAME=value`, that switch the hooks off."""
 
@@ -35,7 +35,7 @@ class Preset(ABC):
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         """Add the prompt and the conversation to the program with its options. Nothing in the prompt is expanded."""
         resume = [f"{self.resume_option}={assignment.conversation}"] if assignment.conversation else []
-        return Launch([*command, *resume], assignment.prompt.encode(errors="replace"), {})
+        return Launch([*command, *resume], stdin=assignment.prompt.encode(errors="replace"), variables={})
 
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         """Adjust the `launch` of the user's custom command, so that the agent expands nothing in the task's text."""

@@ -93,7 +93,7 @@ def _find_full_name(client: TerminalClient, *, may_create: bool) -> str:
     has_hash = without_hash(name) != name
     if name in local_workspaces or (may_create and has_hash):
         return name
-    client.select_workspace("")
+    client.select_workspace("")  # the server's default workspace
     try:
         reply = client.call("workspace.get", name=name)
     except NotFound:
@@ -177,7 +177,7 @@ class TerminalClient(client.Client):
         until_s = monotonic() + self.timeout_s
         connection = self._connect(until_s)
         try:
-            headers = connection.exchange(self._health_request_line, b"", until_s).headers
+            headers = connection.exchange(self._health_request_line, body=b"", until_s=until_s).headers
             if DATA_DIR_HEADER not in headers or find_peer_user(connection.socket) != os.geteuid():
                 return ""
             token = read_token_file(Path(unquote(headers[DATA_DIR_HEADER].decode("latin-1")), "token"))
@@ -196,7 +196,7 @@ class TerminalClient(client.Client):
         """Return whether the server belongs to another user of this machine, who must not receive a token."""
         until_s = monotonic() + self.timeout_s
         with suppress(OSError, Unavailable, TimedOut), closing(self._connect(until_s)) as connection:
-            connection.exchange(self._health_request_line, b"", until_s)
+            connection.exchange(self._health_request_line, body=b"", until_s=until_s)
             try:
                 check_server_user(self.url, connection.socket)
             except SettingsError:

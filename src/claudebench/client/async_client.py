@@ -147,7 +147,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
         try:
             stream = connection.become_stream()
             reader = ResponseReader()
-            connection.send(line, b"")
+            connection.send(line, body=b"")
             response = None
             while not response:
                 response = reader.feed(await asyncio.wait_for(stream.read(CHUNK_BYTES), SILENT_MAX_S))
@@ -250,7 +250,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
                 connection = await open_connection(self._address)
                 connection.headers = self._headers
                 if self._token:
-                    response = await connection.exchange(self._health_request_line, b"")
+                    response = await connection.exchange(self._health_request_line, body=b"")
                     connection.headers = self._authorize(connection.socket, response)
         except BaseException as error:
             if connection:

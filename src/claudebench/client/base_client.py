@@ -48,7 +48,8 @@ class BaseClient:
         Args:
             url: the server. Default: `CLAUDEBENCH_URL`, else the one that this user has joined, else their own.
             workspace: '' is the server's default workspace. Default: `CLAUDEBENCH_WORKSPACE`, else the workspace of the
-                repository in the working directory, else ''. The first reply replaces a short name by the full one.
+                repository in the working directory, else ''. If the name lacks its hash suffix, the first reply
+                replaces it with the full name.
             token: '' is none. Default: the content of `token_file` or of `CLAUDEBENCH_TOKEN_FILE`, else
                 `CLAUDEBENCH_TOKEN`. The client never reads the operator token by itself.
             token_file: a file that contains the token.

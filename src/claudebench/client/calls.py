@@ -59,6 +59,7 @@ def add_key(
     """Return the metadata of a call, with a new idempotency key if it cannot be repeated without one.
 
     Commands in `REPEATABLE`, and `task.complete` with an epoch, are safe to apply twice. A key in `metadata` is kept.
+    (The epoch identifies one attempt at the task.)
     """
     if method in REPEATABLE or (method == "task.complete" and params.get("epoch") is not None):
         return metadata
@@ -125,7 +126,7 @@ class CallBatch:
     def __init__(self, calls: Sequence[BatchCall], attempts: Attempts, *, has_keys: bool) -> None:
         self._calls = calls
         self._attempts = attempts
-        self._has_keys = has_keys
+        self._adds_idempotency_keys = has_keys
         self.results: list[Any | ClaudeBenchError] = [None] * len(calls)
         self.unsent = list(range(len(calls)))  # the positions of the calls that the next request sends
         self.delay_s = 0.0  # how long to wait before that request
@@ -138,7 +139,7 @@ class CallBatch:
     def _encode(
         self, number: int, method: str, params: Mapping[str, Any], metadata: Mapping[str, Any] | None = None
     ) -> bytes:
-        if self._has_keys:
+        if self._adds_idempotency_keys:
             metadata = add_key(method, params, metadata)
         return encode_call(method, params, metadata, number)
 

@@ -131,7 +131,7 @@ class Client(ClientCommands, BaseClient):
         """Yield the parts of a streamed response. The stream should never end, so its end raises an error."""
         connection = self._connect(monotonic() + self.timeout_s)
         try:
-            connection.send(line, b"")
+            connection.send(line, body=b"")
             response = None
             while not response:
                 response = connection.receive_part(monotonic() + SILENT_MAX_S)
@@ -195,7 +195,7 @@ class Client(ClientCommands, BaseClient):
         connection.headers = self._headers
         try:
             if self._token:
-                response = connection.exchange(self._health_request_line, b"", until_s)
+                response = connection.exchange(self._health_request_line, body=b"", until_s=until_s)
                 connection.headers = self._authorize(connection.socket, response)
         except OSError as error:
             connection.close()

@@ -203,7 +203,7 @@ class App:
             except Unauthorized as error:
                 if self.security_events:
                     caller = Caller(full_name, identity, transport="http", address=identity.address)
-                    self.security_events.record_denied_command("", caller, error)
+                    self.security_events.record_denied_command(command="", caller=caller, error=error)
                 raise
             return full_name
         return self.services[Workspaces].expand(name) if may_be_short and self.ready else bare
@@ -221,6 +221,7 @@ class App:
         return self.services[DeliveryPause].state.reason
 
     async def health(self, who: Identity) -> Health:
+        # '' selects the caller's default workspace.
         answer = await self.dispatcher.dispatch("system.health", b"{}", Caller(self.resolve_workspace("", who), who))
         return cast("Health", answer.result)
 

@@ -106,7 +106,7 @@ class PeerLink:
         for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # they limit the size of a datagram
             end.setsockopt(socket.SOL_SOCKET, buffer, 2 * READ_BYTES_MAX)
         self._loop.add_reader(end, self._receive)
-        end.send(b"")
+        end.send(b"")  # reports that this process is ready
 
     def send(self, transport: asyncio.Transport, data: bytes) -> bool:
         """Move a connection. Return False if the other process has ended, or too many connections wait for it."""
@@ -134,7 +134,7 @@ class PeerLink:
                 create = partial(self._create_protocol, data)
                 self._loop.create_task(self._loop.connect_accepted_socket(create, socket.socket(fileno=file)))
             if data:
-                self._socket.send(b"")
+                self._socket.send(b"")  # confirms the connection
             elif self.ready.done():
                 # Confirmations arrive in the order of sending. This closes only our copy of the socket.
                 self._unconfirmed.popleft().abort()
@@ -177,7 +177,7 @@ class ProcessGroup:
             return
         self._connection_counts_file = tempfile.TemporaryFile()  # noqa: SIM115 - open as long as the server runs
         self._connection_counts_file.truncate(16 * processes)  # two 8-byte counters per process
-        self._server.connections.share(self._connection_counts_file.fileno(), 0, processes)
+        self._server.connections.share(self._connection_counts_file.fileno(), slot=0, processes=processes)
         checks = self._app.services[MetricsCollector].health_checks
         checks["processes"] = lambda: "" if len(self._round_robin) == processes else CHILD_MISSING
         self._supervisors.start({f"process {slot}": partial(self._supervise, slot) for slot in range(1, processes)})

@@ -1,4 +1,7 @@
-"""The SQL record and the audit log of a server."""
+"""A server's record (the SQL copy of its tasks and events) and its audit log.
+
+The projector reads the store's event log, and writes both.
+"""
 
 from __future__ import annotations
 
@@ -48,22 +51,22 @@ class ServerRecord:
 
     def __init__(
         self,
-        server: Services,
+        services: Services,
         address: DatabaseAddress | None,
         projections: Sequence[Projection],
         *,
         may_project: bool = True,
     ) -> None:
-        self._server = server
+        self._services = services
         self._may_project = may_project
         self.projector: Projector | None = None
         self.audit_writer: AuditWriter | None = None
         if address:
             database = Database(address)
             self.audit_writer = AuditWriter(
-                database, server.connection, load_or_create_keys(server.settings.audit_key_path)
+                database, services.connection, load_or_create_keys(services.settings.audit_key_path)
             )
-            self.projector = _create_projector(server, database, projections, self.audit_writer)
+            self.projector = _create_projector(services, database, projections, self.audit_writer)
 
     @property
     def services(self) -> tuple[RecordQueries, AuditService]:
@@ -87,14 +90,14 @@ class ServerRecord:
             IncompatibleStore: the record belongs to another store.
             SettingsError: the audit key is missing.
         """
-        connection = self._server.connection
-        workspaces = self._server[Workspaces]
+        connection = self._services.connection
+        workspaces = self._services[Workspaces]
         connection.on_change = partial(_on_change, workspaces, self.projector)
         if not self._may_project:
             return
         if self.projector:
             workspaces.on_foreign_change = self.projector.notify_change
-            self._server[Servers].handle(HURRY_TOPIC, partial(_hurry, self.projector))
+            self._services[Servers].handle(HURRY_TOPIC, partial(_hurry, self.projector))
         if not (self.projector and self.audit_writer):
             await self._release_log(workspaces)
             return
@@ -106,8 +109,8 @@ class ServerRecord:
 
     async def _release_log(self, workspaces: Workspaces) -> None:
         """Drop the consumer group of the record, so that the log can be trimmed, unless other servers may use it."""
-        if not self._server.settings.redis_url:
-            cursors = self._server[Cursors]
+        if not self._services.settings.redis_url:
+            cursors = self._services[Cursors]
             await workspaces.refresh()
             await asyncio.gather(*(cursors.drop(name, PROJECTOR_GROUP) for name in workspaces.known()))
 
@@ -128,7 +131,7 @@ class ServerRecord:
     async def expire(self) -> None:
         """Keep deleting the rows that exceed the record's age or size limit."""
         if self.projector:
-            settings = self._server.settings
+            settings = self._services.settings
             await RecordRetention(self.projector, settings.record_days, settings.record_max_mb * 2**20).run()
 
     async def close(self) -> None:
@@ -137,27 +140,27 @@ class ServerRecord:
 
 
 def _create_projector(
-    server: Services, database: Database, projections: Sequence[Projection], audit_writer: AuditWriter
+    services: Services, database: Database, projections: Sequence[Projection], audit_writer: AuditWriter
 ) -> Projector:
     """Create the projector, which copies events from the store's log to the SQL record and the audit log."""
-    settings = server.settings
-    connection = server.connection
+    settings = services.settings
+    connection = services.connection
     stream = LogReader(connection)
     return Projector(
         stream,
         database,
         StoreIdentity(connection, database, may_adopt=settings.adopt_record or bool(database.address.file)),
         RoleLeases(connection),
-        owner=server.process if settings.redis_url else "embedded",  # only one server can use a data directory
-        known_workspaces=server[Workspaces].known,
-        workspaces_to_read=Rotation(server[Workspaces]),
+        owner=services.process if settings.redis_url else "embedded",  # only one server can use a data directory
+        known_workspaces=services[Workspaces].known,
+        workspaces_to_read=Rotation(services[Workspaces]),
         projections=projections,
         recovery=RecordRecovery(stream, database, projections),
         cursors=Cursors(connection),
-        hurry_holder=lambda workspace: server[Servers].notify(HURRY_TOPIC, workspace.encode()),
+        hurry_holder=lambda workspace: services[Servers].notify(HURRY_TOPIC, workspace.encode()),
         audit_writer=audit_writer,
-        has_successor=lambda: len(server[Servers].known) > 1,
-        on_release=partial(_report_release, server),
+        has_successor=lambda: len(services[Servers].known) > 1,
+        on_release=partial(_report_release, services),
     )
 
 
@@ -167,10 +170,10 @@ async def _hurry(projector: Projector, workspace: bytes) -> bytes:
     return b""
 
 
-def _report_release(server: Services) -> None:
+def _report_release(services: Services) -> None:
     """Log an event that this server leaves the record to another server, because its writes keep failing."""
-    payload = msgspec.json.encode({"server": server.process})
-    server[Spool].send(Origin(server.settings.workspace), "record.released", server.process, payload)
+    payload = msgspec.json.encode({"server": services.process})
+    services[Spool].send(Origin(services.settings.workspace), "record.released", services.process, payload)
 
 
 def _on_change(workspaces: Workspaces, projector: Projector | None, workspace: str) -> None:

@@ -52,9 +52,9 @@ class RequestRouter:
     def __init__(self, app: App) -> None:
         self._app = app
         self._is_stopping = False
-        self._bodies = http.BodyReader(app.settings.timeouts.request_body_s)
+        self._body_reader = http.BodyReader(app.settings.timeouts.request_body_s)
         # Unauthenticated requests have a separate memory limit, so that they cannot use up the one above.
-        self._refused_bodies = http.BodyReader(app.settings.timeouts.request_body_s)
+        self._unauthenticated_body_reader = http.BodyReader(app.settings.timeouts.request_body_s)
         self._access_control = AccessControl(app)
         self._streams = StreamConnections(app.settings.max_streams)
         self._update_feeds = WeakValueDictionary[Identity, updates.UpdateFeed]()
@@ -113,8 +113,8 @@ class RequestRouter:
             if path != websocket.PATH:
                 raise NotFound(f"no resource at {path[:100]}")
         elif path == updates.PATH:
-            reader = self._page_request(request, workspace, path).identity
-            feed = self._update_feeds.setdefault(reader, updates.UpdateFeed(self._app, reader))
+            viewer = self._page_request(request, workspace, path).identity
+            feed = self._update_feeds.setdefault(viewer, updates.UpdateFeed(self._app, viewer))
             await feed.answer(request, self._streams)
             return
         app = self._ready_app()
@@ -153,11 +153,11 @@ class RequestRouter:
             return await self._access_control.create_login_code(request)
         try:
             identity: Identity | Unauthorized = self._access_control.find_identity(request, path)
-            bodies = self._bodies
-        except Unauthorized as error:  # it is reported after the body, which has a limit of its own
+            is_authenticated = True
+        except Unauthorized as error:  # `grant_access` raises it after the body was read
             identity = error
-            bodies = self._refused_bodies
-        is_authenticated = bodies is self._bodies
+            is_authenticated = False
+        body_reader = self._body_reader if is_authenticated else self._unauthenticated_body_reader
         if workspace and self._app.ready and is_authenticated:
             await self._app.services[Workspaces].load(workspace)
         full_name = workspace
@@ -175,37 +175,38 @@ class RequestRouter:
         traceparent = request.headers.get(b"traceparent", b"").decode("latin-1")
         with self._app.tracer.begin("request", f"POST {path}", traceparent) as span:
             try:
-                response = await self._run_command(request, path, bodies, grant_access)
+                response = await self._run_command(request, path, body_reader, grant_access)
             except ClaudeBenchError as error:
                 response = http.problem_response(error)
                 span.fail(error.code)
-            if workspace and len(full_name) > len(workspace):  # the URL had a short name
+            if workspace and len(full_name) > len(workspace):
+                # The URL named the workspace without its hash suffix. Send the full name for later requests.
                 response = replace(
                     response, headers=(*response.headers, (b"claudebench-workspace", full_name.encode()))
                 )
             return http.add_trace(response, span.trace_id)
 
     async def _run_command(
-        self, request: HttpRequest, path: str, bodies: http.BodyReader, grant_access: GrantAccess
+        self, request: HttpRequest, path: str, body_reader: http.BodyReader, grant_access: GrantAccess
     ) -> HttpResponse:
         """Pass a POST request to the transport for its path: hooks, JSON-RPC, MCP or REST."""
         headers = request.headers
         if path.startswith(HOOKS_PREFIX):
             adapter = hooks.find_adapter(path.removeprefix(HOOKS_PREFIX))
             sender = hooks.read_sender(headers, request.query)
-            body = bodies.read(request)
+            body = body_reader.read(request)
             return await hooks.answer(adapter, sender, headers, body, grant_access, watches=self._file_watches)
         if path in GET_PATHS:
             raise _not_allowed(path, "GET, HEAD")
         self._ready_app()
         if path == "/rpc":
-            return await jsonrpc.answer(await bodies.read(request), grant_access, headers)
+            return await jsonrpc.answer(await body_reader.read(request), grant_access, headers)
         if path == MCP_PATH:
-            return await mcp.answer(await bodies.read(request), grant_access, headers)
+            return await mcp.answer(await body_reader.read(request), grant_access, headers)
         if not rest.is_command_path(path):
             raise NotFound(f"no resource at {path[:100]}")
         root = request.path[: -len(path)]
-        return await rest.answer(path, root, headers, await bodies.read(request), grant_access)
+        return await rest.answer(path, root, headers, await body_reader.read(request), grant_access)
 
     async def _answer_page(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
         from claudebench.server.dashboard import routes  # noqa: PLC0415 - imports Jinja2 on first use

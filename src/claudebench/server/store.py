@@ -62,7 +62,7 @@ class ServerStore:
     connection: Connection
     blocking: Connection
     durability: str
-    halts_file: Path | None
+    halts_file: Path | None  # where the main process keeps a copy of the halts
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
         OWN_TOKENS.update((settings.token or "").split())

@@ -162,7 +162,7 @@ def _convert(value: object, type_: type[T]) -> T | None:
 
 def _change_of(result: TaskResult) -> CodeChange:
     """Return the change as far as a task's result describes it: with file names, but no line counts or diff."""
-    files = [FileChange(path, 0, 0) for path in result.files]
+    files = [FileChange(path, added=0, deleted=0) for path in result.files]
     check = CheckResult(result.check or "unchecked")
     return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary)
 

@@ -61,6 +61,7 @@ class WorkerPlan:
         agent_names: the names of the programs that are coding agents.
         worktrees: where tasks run. If None, they run in the working directory, and there is no merge queue.
         name: the prefix of the worker's instance id.
+        from_members: the other users whose tasks it also runs (`--from`).
         timeout_s: the time limit of one run of a program.
         budget: the budget of the whole run, such as `10usd`.
     """

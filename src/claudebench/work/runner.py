@@ -89,7 +89,7 @@ class MergeQueueRunner:
         if parts := _planned_parts(job):
             if not job.task.get("isSplit"):
                 raise SplitTask(parts)
-            await self._save_parts(job, None)  # they have been created and completed
+            await self._save_parts(job, parts=None)  # they have been created and completed
         if not change.commit:
             return {"summary": PARTS_COMPLETED}
         return {

@@ -22,7 +22,7 @@ class AroundTasks:
     """The wrapper of every task: forwards log records, closes Django's connections and runs `around_task` hooks."""
 
     def __init__(self) -> None:
-        self._managers: list[Callable[[Job], Any]] = []
+        self._context_manager_factories: list[Callable[[Job], Any]] = []
         _forward_log_records()
 
     def add(self, function: Callable[[Job], Any]) -> None:
@@ -31,7 +31,9 @@ class AroundTasks:
             raise TypeError("around_task also runs in threads and processes; use `def` instead of `async def`")
         if not inspect.signature(function, **KEEP_UNDEFINED_NAMES).parameters:
             raise TypeError("around_task passes the job; declare the function as `def name(job)`")
-        self._managers.append(contextmanager(function) if inspect.isgeneratorfunction(function) else function)
+        self._context_manager_factories.append(
+            contextmanager(function) if inspect.isgeneratorfunction(function) else function
+        )
 
     def run(self, function: Callable[[Job], Any], job: Job) -> Any:
         """Call a blocking function inside all hooks, with `job` as the current job."""
@@ -49,7 +51,7 @@ class AroundTasks:
         """Await an async function inside all hooks. Call it in a new asyncio task: `current_job` is not reset."""
         current_job.set(job)
         db = _find_django_db()
-        if not db and not self._managers:
+        if not db and not self._context_manager_factories:
             return await function(job)
         async with AsyncExitStack() as stack:
             if db:  # the queries get a thread of their own, so that no connection of another task is closed
@@ -61,7 +63,7 @@ class AroundTasks:
 
     def _enter_hooks(self, stack: ExitStack | AsyncExitStack, job: Job) -> None:
         """Enter each `around_task` hook for a job. Closing `stack` exits them in reverse order."""
-        for create in self._managers:
+        for create in self._context_manager_factories:
             manager = create(job)
             if not hasattr(manager, "__enter__"):
                 raise TypeError("a function of around_task is no context manager; add `yield` where the task runs")

@@ -134,7 +134,10 @@ class Job:
 
     @property
     def epoch(self) -> int:
-        """The epoch of the task, which fences its result. Pass it on to systems that can refuse a late writer."""
+        """The attempt's fencing token: a number that increases whenever the task's holder changes.
+
+        Pass it on to systems that can refuse a late writer.
+        """
         return self.task["epoch"]  # type: ignore[no-any-return]
 
     @property

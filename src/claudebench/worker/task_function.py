@@ -89,9 +89,9 @@ class EnqueuedTask(Generic[Result]):
     def __init__(self, id_: str, worker: TaskHost, convert: Callable[[Any], Result] = lambda json: json) -> None:
         """Refer to a task, also to one that another process created."""
         self.id = id_
-        self._convert = convert
+        self._convert = convert  # converts the JSON result to the function's return type
         self._worker = worker
-        self._has_warned = False
+        self._has_warned = False  # whether the reason for a long wait was logged
 
     def __repr__(self) -> str:
         return f"EnqueuedTask({self.id!r})"
@@ -159,7 +159,7 @@ class EnqueuedTask(Generic[Result]):
 @contextmanager
 def _waiting_for(id_: str) -> Iterator[None]:
     """Mark the current job as waiting for a task during the block, so that the worker can lend out its slot."""
-    job = current_job.get() or Job({})  # outside of a task, nobody is notified
+    job = current_job.get() or Job(task={})  # outside of a task, nobody is notified
     job.set_waiting(id_, is_waiting=True)
     try:
         yield
@@ -261,7 +261,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._options: TaskOptions = {}
         self._needs_process = process
         self._signature = inspect.signature(function, **KEEP_UNDEFINED_NAMES)
-        self._has_warned = False
+        self._has_warned = False  # whether it was logged that tasks wait for a newer worker
         original = _find_original(function)
         if problem := _find_problem(original, list(self._signature.parameters.values()), process=process):
             raise TypeError(f"{type_}: {problem}")
@@ -269,16 +269,16 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._async_call = self._call if inspect.iscoroutinefunction(function) else self._call_wrapper
         namespace = getattr(original, "__globals__", {})
         self._result_type = ValueType(f"the result of {type_}", self._signature.return_annotation, namespace)
-        self._types: dict[str, ValueType] = {}
+        self._parameter_types: dict[str, ValueType] = {}
         self._kwargs_type: Any = None  # the type of a `**` parameter, if there is one
         for name, parameter in list(self._signature.parameters.items())[1:]:
             label = f"the argument {name} of {type_}"
             is_optional = parameter.default is None
-            self._types[name] = ValueType(label, parameter.annotation, namespace, is_optional=is_optional)
+            self._parameter_types[name] = ValueType(label, parameter.annotation, namespace, is_optional=is_optional)
             if parameter.kind is Parameter.VAR_KEYWORD:
-                self._kwargs_type = self._types.pop(name)
+                self._kwargs_type = self._parameter_types.pop(name)
         if process:
-            # A pool process imports the main module under another name.
+            # The key by which a pool process finds this function. It imports the main module under another name.
             self.address = (original.__module__.replace("__mp_main__", "__main__"), original.__qualname__, type_)
             _process_functions[self.address] = self
 
@@ -319,10 +319,10 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         """
         arguments = {}
         for name, value in job.arguments.items():
-            type_ = self._types.get(name, self._kwargs_type)
+            type_ = self._parameter_types.get(name, self._kwargs_type)
             if not type_:
                 # If a required argument is missing as well, the call is simply wrong, and fails here.
-                self._check_arguments({name: None for name in job.arguments if name in self._types})
+                self._check_arguments({name: None for name in job.arguments if name in self._parameter_types})
                 raise self._leave_to_newer_worker(job, f"{self.type}{self._signature} has no parameter {name[:100]!r}")
             try:
                 arguments[name] = type_.decode(value)
@@ -343,7 +343,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
     def _check_arguments(self, arguments: dict[str, Any]) -> None:
         """Raise `FailTask` if the function cannot be called with these argument names."""
         try:
-            self._signature.bind(None, **arguments)
+            self._signature.bind(None, **arguments)  # None stands in for the job
         except TypeError as error:
             raise FailTask(f"the arguments do not match {self.type}{self._signature}: {error}") from None
 
@@ -414,17 +414,17 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
             )
         options: dict[str, Any] = {"retry_delay_s": 1.0, **self._options}
         # A keyword is an option only if the function has no parameter of that name.
-        for name in FIELDS.keys() & (arguments.keys() - self._types.keys()):
+        for name in FIELDS.keys() & (arguments.keys() - self._parameter_types.keys()):
             options[name] = arguments.pop(name)
         try:
-            self._signature.bind(None, *args, **arguments)
+            self._signature.bind(None, *args, **arguments)  # None stands in for the job
         except TypeError as error:
-            raise TypeError(f"{self.type}({', '.join(self._types)}): {error}") from None
+            raise TypeError(f"{self.type}({', '.join(self._parameter_types)}): {error}") from None
         shown = []
         encoded = {}
-        named_arguments = dict(zip(self._types, args, strict=False)) | arguments
+        named_arguments = dict(zip(self._parameter_types, args, strict=False)) | arguments
         for name, value in named_arguments.items():
-            encoded[name] = self._types.get(name, self._kwargs_type).encode(value)
+            encoded[name] = self._parameter_types.get(name, self._kwargs_type).encode(value)
             names = {name, *JSON_KEY.findall(str(encoded[name], "utf-8"))}
             has_secret = any(map(names_secret, names))
             shown.append(f"{name}={MASK if has_secret else repr(value)}")

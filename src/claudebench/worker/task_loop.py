@@ -6,7 +6,8 @@ connection of its own. Once a second, a heartbeat keeps the tasks and returns wh
 - A running task that is not in the reply was cancelled or belongs to another worker: its function is cancelled.
 - A task that is held but does not run was in a reply that got lost: it is started.
 
-An outcome is sent until the server accepts or refuses it. Its epoch makes a late or repeated outcome harmless.
+An outcome is sent until the server accepts or refuses it. It carries the task's epoch, a number that increases
+whenever the task's holder changes, so a late or repeated outcome is harmless.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ class RunningJob:
 
     job: Job
     execution: asyncio.Future[Any]
-    begin: float
+    began_s: float  # on the monotonic clock
     timer: asyncio.TimerHandle | None = None
     borrower: str = ""
     is_wait_logged: bool = False
@@ -490,9 +491,9 @@ class TaskLoop:
             running.timer.cancel()
         # Only jobs that were running at the stop can have failed because of its signal. Releasing a later one would
         # loop, because the function that waits for it would start it again.
-        ran_during_stop = self.is_stopping and running.begin <= self._stopped_at
+        ran_during_stop = self.is_stopping and running.began_s <= self._stopped_at
         outcome = find_outcome(job, execution, is_stopping=ran_during_stop)
-        self._log.add(job, outcome, monotonic() - running.begin)
+        self._log.add(job, outcome, monotonic() - running.began_s)
         if self._jobs.get(id_) is not running:  # it was abandoned
             self._abandoned_jobs.pop(id_, None)
             return
@@ -580,7 +581,7 @@ class TaskLoop:
             except Unauthorized as error:  # another worker gets the tasks, so their programs must end here
                 self._revocation = error
                 self._lose_all()
-                self.stop(0)
+                self.stop(within_s=0)
                 return
             except ClaudeBenchError as error:
                 log.debug("heartbeat: %s", error)
@@ -606,7 +607,7 @@ class TaskLoop:
             self._waits_changed.clear()
             waiting = [running for running in self._jobs.values() if running.job.awaited and not running.job.cancelled]
             for running in waiting:
-                if not running.is_wait_logged and monotonic() > running.begin + LOG_WAIT_AFTER_S:
+                if not running.is_wait_logged and monotonic() > running.began_s + LOG_WAIT_AFTER_S:
                     running.is_wait_logged = True  # tasks that wait for each other can be on different workers
                     log.info("%s still waits for the result of %s", running.job.id, ", ".join(running.job.awaited[:10]))
                 is_full = len(self._jobs) >= self._concurrency or self.is_stopping

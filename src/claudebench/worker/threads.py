@@ -104,7 +104,7 @@ class FunctionThread(Thread):
         """Create the thread. `has_ended` is a future of `loop`."""
         super().__init__(name="claudebench task", daemon=True)
         self._function = function
-        self._variables = copy_context()  # Thread has its own `_context` since Python 3.14
+        self._context_variables = copy_context()  # Thread has its own `_context` since Python 3.14
         self._loop = loop
         self._lock = Lock()
         self._is_running = False
@@ -120,7 +120,7 @@ class FunctionThread(Thread):
                 self._is_running = True
             try:
                 if not self._is_cancelled:
-                    self.result = self._variables.run(self._function)
+                    self.result = self._context_variables.run(self._function)
             finally:
                 with self._lock:
                     self._is_running = False

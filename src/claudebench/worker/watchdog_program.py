@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         instance: str
         path: list[str]  # the worker's `sys.path`
         pid: int
-        pool_mark: str
+        pool_mark: str  # the command-line argument that identifies the worker's pool processes
         end_after_s: float  # how long the worker may stay blocked after it has lost a task
         may_end: bool  # whether the watchdog may end the worker's process
 

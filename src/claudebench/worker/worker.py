@@ -174,7 +174,7 @@ class Worker:
 
         if isinstance(type_, str):
             return partial(declare, type_)
-        return declare("", type_)  # used without parentheses, so the argument is the function
+        return declare(name="", function=type_)  # used without parentheses, so the argument is the function
 
     def around_task(self, function: Around) -> Around:
         """Declare a hook around every task: a generator function that receives the job and yields while the task runs.

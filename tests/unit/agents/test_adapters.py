@@ -167,7 +167,7 @@ def test_gemini_asks_in_a_terminal() -> None:
     """In Gemini, the guard can ask only if the URL of the hook reports a terminal."""
     event = EVENTS["gemini"]["BeforeTool-run_shell_command"]
     gemini = ADAPTERS["gemini"]
-    calls = [gemini.read(event, HookSender(server=f"127.0.0.1:7420{query}")) for query in ("", "?can-ask=yes")]
+    calls = [gemini.read(event, HookSender(host_and_query=f"127.0.0.1:7420{query}")) for query in ("", "?can-ask=yes")]
 
     assert [call and call.params["canAsk"] for call in calls] == [False, True]
     asked = gemini.answer(event, {"decision": "ask", "reason": "Really?", "warnings": []})

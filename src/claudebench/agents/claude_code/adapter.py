@@ -72,7 +72,7 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
         waits = {"waitMs": sender.wait_s * 1000, "isWaiting": event.get("is_waiting")}
         return build_call("hook.idle", event, AGENT, promptId=event.get("prompt_id"), **waits)
     if name == "ConfigChange":
-        return _config_change(event, sender.server)
+        return _config_change(event, sender.host_and_query)
     return read_event(name, event, AGENT)
 
 

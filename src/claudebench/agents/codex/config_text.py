@@ -80,7 +80,7 @@ def remove_entry(text: str) -> str:
             output += tomlkit.dumps(inline)
         elif header:  # drop the statement, and the blank line before it
             output = re.sub(r"(?m)^\r?\n\Z", "", output)
-    return _checked(output, text, None)
+    return _checked(output, text, entry=None)
 
 
 def _statements(text: str) -> Iterator[str]:

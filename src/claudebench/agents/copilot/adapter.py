@@ -39,7 +39,7 @@ def read(event: Json, sender: HookSender) -> HookCall | None:
     event = _translate(event)
     name = event["hook_event_name"]
     if name == "PreToolUse":
-        can_ask = sender.server.endswith(TERMINAL)
+        can_ask = sender.host_and_query.endswith(TERMINAL)
         can_rewrite = event["tool_name"] != "write_stdin"
         return read_tool_call(event, AGENT, sender, can_ask=can_ask, can_rewrite=can_rewrite, dialog="after")
     if name == "PreMcpToolCall" and event.get("serverName") != OWN_SERVER:

@@ -37,7 +37,7 @@ def read(event: Json, sender: HookSender) -> HookCall:
     if isinstance(origin, dict):  # the rules of the guard use these names for the tools of MCP servers
         event = {**event, "tool_name": f"mcp__{origin.get('server_name')}__{origin.get('tool_name')}"}
     if name == "BeforeTool":
-        return read_tool_call(event, AGENT, sender, can_ask=sender.server.endswith(TERMINAL), dialog="after")
+        return read_tool_call(event, AGENT, sender, can_ask=sender.host_and_query.endswith(TERMINAL), dialog="after")
     return read_event(EVENTS.get(name, name), event, AGENT)
 
 

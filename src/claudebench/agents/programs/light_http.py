@@ -97,7 +97,7 @@ class _PingWatchdog:
     def __init__(self, connection: socket, ping: Callable[[], object]) -> None:
         self._connection = connection
         self._ping = ping
-        self._held_while_waiting = allocate_lock()
+        self._held_while_waiting = allocate_lock()  # releasing it stops the thread that pings
 
     def __enter__(self) -> Self:
         self._held_while_waiting.acquire()
@@ -310,7 +310,11 @@ def workspace_header(url: str, token_file: str) -> dict[str, str]:
 def post_event(
     agent: str, url: str, token_file: str, event: bytes, send: Callable[[bytes], tuple[int, bytes]]
 ) -> tuple[int, bytes]:
-    """Pass a hook event to `send`. For a remote server, which cannot read the transcripts, add their token counts."""
+    """Pass a hook event to `send`. For a remote server, which cannot read the transcripts, add their token counts.
+
+    With a `token_file` (an access token), even a loopback URL counts as remote. `init` sets one only with `--server`,
+    so the local port may be a tunnel to another machine.
+    """
     if is_local(url) and not token_file:
         return send(event)
     from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms

@@ -93,7 +93,7 @@ class StdioServer:
         try:
             message = decode(line)
         except (ValueError, RecursionError):
-            return _error(None, PARSE_ERROR, "the message is not valid JSON, or too long")
+            return _error(request_id=None, code=PARSE_ERROR, text="the message is not valid JSON, or too long")
         params = _object(message.get("params")) if isinstance(message, dict) else {}
         if "requestId" in params and message.get("method") == CANCELLED:
             self._cancel(str(params["requestId"]))
@@ -329,7 +329,7 @@ def _error(request_id: object, code: int, text: str) -> bytes:
 
 def remember_tools(url: str) -> None:
     """Fill the cache, so that an agent finds the tools even if the server is away when its first session begins."""
-    server = StdioServer("", url, "")
+    server = StdioServer(agent="", url=url, token_file="")
     for method in ("initialize", "tools/list"):
         server.answer(encode({"jsonrpc": "2.0", "id": 1, "method": method}))
 

@@ -38,7 +38,7 @@ class Outage:
         self._url = url
         self._problem = problem or starter.last_failure() or SILENT
         self._is_own_server = starter.serves(url)
-        self._halt = self._find_halt() if self._is_own_server else ""
+        self._halt_reason = self._find_halt() if self._is_own_server else ""
 
     def describe(self) -> str:
         """Return one sentence for the user: what is wrong, and which command fixes it."""
@@ -48,17 +48,17 @@ class Outage:
         elif self._problem == MOVED:
             start = self._command("init")
         state = f"ClaudeBench {self._problem}" + ("" if self._is_own_server else f" at {self._url}")
-        if self._halt:
+        if self._halt_reason:
             resume = self._command("resume")
             fix = f"to continue, run in a terminal: {start} && {resume}"
-            return f"All tools are halted ({self._halt}) and {state}; {fix}"
+            return f"All tools are halted ({self._halt_reason}) and {state}; {fix}"
         return f"{state}, so agents can only read; run in a terminal: {start}"
 
     def denial(self, agent: str, event: dict[str, Any]) -> str:
         """Return why the call in an event must not run, or ''."""
         if event.get("hook_event_name") not in CALL_EVENTS:
             return ""
-        if is_reading(agent, event) and not self._halt:
+        if is_reading(agent, event) and not self._halt_reason:
             return ""
         if self._problem == CUT_OFF:
             return f"{REPEAT} If that fails at once, tell the user to run: {self._command('doctor')}"
@@ -70,7 +70,7 @@ class Outage:
         text = self.describe()
         if name not in PROMPT_EVENTS:
             return {}
-        if self._halt and agent == "claude-code":  # its http hooks let the reading tools run without a server
+        if self._halt_reason and agent == "claude-code":  # its http hooks let the reading tools run without a server
             return {"decision": "block", "reason": text}
         context = f"Tell the user if you need another tool: {text}"
         if field := CONTEXT_FIELDS.get(agent):

@@ -70,7 +70,7 @@ def update(text: str, new: Any) -> str:
     is_short_plain_line = strict == text and "\n" not in text.strip() and len(text) < _SHORT_LINE_CHARS
     if not strict.strip() or is_short_plain_line:
         return _comments(text, newline) + _dump(new, newline, _DEFAULT_INDENTATION) + newline
-    start = _skip_space(text, 0)
+    start = _skip_space(text, position=0)
     end = len(strict.rstrip())
     first_indent = _INDENTATION.search(strict)
     indent = first_indent[1] if first_indent else _DEFAULT_INDENTATION

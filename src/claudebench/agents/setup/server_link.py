@@ -54,7 +54,7 @@ class ServerLink(NamedTuple):
 
     def wake_command(self, agent: str) -> list[str]:
         """Return the command that waits for a reason to wake an agent. The settings of a project have none."""
-        return self._command("", "wake_hook.py", agent)
+        return self._command(subcommand="", program="wake_hook.py", agent=agent)
 
     def hook_line(self, agent: str, wait_s: int = 0) -> str:
         """Return `hook_command` for a shell. In a project, it does nothing for a colleague without claudebench."""

@@ -214,7 +214,7 @@ class SettingsFiles:
         self, files: list[SettingsFile], plan: Callable[[SettingsFile], SettingsChange | None], *, dry_run: bool
     ) -> SettingsOutcome:
         """Plan and write the changes, one agent at a time. An error skips all files of that agent, and no others."""
-        outcome = SettingsOutcome([], {})
+        outcome = SettingsOutcome(changes=[], failures={})
         for agent in dict.fromkeys(file.agent for file in files):
             try:
                 plans = [(file, plan(file)) for file in files if file.agent == agent]
@@ -279,7 +279,7 @@ class SettingsFiles:
         if not backup or not _matches_backup(backup, before):
             # This is the first run, or somebody has edited the file since. Back it up without our entries.
             original = None if before is None else _edited(file, file.remove, before)
-            backup = Backup(str(path), original, old_mode, [], [*map(str, _missing_folders(path))])
+            backup = Backup(str(path), original, old_mode, written=[], folders=[*map(str, _missing_folders(path))])
         hashes = [_digest(text) for text in (before, after) if text is not None]
         backup = msgspec.structs.replace(backup, written=hashes, mode=old_mode, name=file.name)
         return SettingsChange(path, before, after, mode, new_mode, backup, backup.folders)
@@ -305,7 +305,7 @@ class SettingsFiles:
                 after = None
         old_mode = backup.mode if backup and backup.mode else mode
         folders = backup.folders if backup else []
-        return SettingsChange(path, before, after, mode, old_mode, None, folders)
+        return SettingsChange(path, before, after, mode_before=mode, mode=old_mode, backup=None, folders=folders)
 
     def _backup_path(self, path: Path) -> Path:
         return self._backup_folder / f"{_digest(os.fsencode(path))[:16]}.json"

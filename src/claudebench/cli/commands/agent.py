@@ -132,7 +132,7 @@ def halt(client: TerminalClient, reason: tuple[str, ...], workspace: str, json: 
     ]
     _print_halted(client, [agent for agent in agents if _is_halted(agent, answer["halts"])])
 
-    # Several workspaces can have the same short name, and the user may have meant another one.
+    # Several workspaces can differ only in their hash suffix, and the user may have meant another one.
     namesakes = {agent["workspace"] for agent in agents if without_hash(agent["workspace"]) == workspace}
     halted_workspaces = {active_halt["workspace"] for active_halt in answer["halts"]}
     for other in namesakes - halted_workspaces:

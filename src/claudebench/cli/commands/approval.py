@@ -30,7 +30,7 @@ def list_(url: str, token_file: Path | None, json: bool) -> None:
     from claudebench.cli.client import connect
     from claudebench.cli.screen.question_prompt import QuestionPrompt
 
-    prompt = QuestionPrompt(connect(url, None, token_file))
+    prompt = QuestionPrompt(connect(url, workspace=None, token_file=token_file))
     prompt.refresh()
     if json:
         output.print_json({"questions": prompt.questions})

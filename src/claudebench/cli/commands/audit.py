@@ -1,4 +1,7 @@
-"""`claudebench data audit`: read, verify and export the audit log. All commands need the operator token."""
+"""`claudebench data audit`: read, verify and export the audit log. All commands need the operator token.
+
+Each workspace's rows form a hash chain: a row's hash covers the previous row. The head records where the chain ends.
+"""
 
 from __future__ import annotations
 

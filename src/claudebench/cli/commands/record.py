@@ -144,7 +144,7 @@ def each_workspace(server: dict[str, Any]) -> Iterator[TerminalClient]:
     if get_current_context().get_parameter_source("workspace") is ParameterSource.COMMANDLINE:
         yield client
         return
-    client.select_workspace("")
+    client.select_workspace("")  # the server's default workspace
     for name in client.call("record.list_workspaces")["workspaces"]:
         client.select_workspace(name)
         yield client

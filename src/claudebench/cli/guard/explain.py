@@ -53,10 +53,10 @@ class RuleHitJson(TypedDict):
     id: str
     severity: Severity
     action: Action
-    shared: str | None
+    shared: str | None  # set if the rule applies only while another agent works in the same checkout or repository
     command: int | None
     reason: str
-    because: str
+    because: str  # what the rule matched in this call
 
 
 class ShellCommandJson(TypedDict):
@@ -64,7 +64,7 @@ class ShellCommandJson(TypedDict):
 
     number: int
     program: str
-    written: str
+    written: str  # the original text, if `words` are a translation from another language
     words: list[str]
     assignments: list[str]
     wrappers: list[str]
@@ -73,7 +73,7 @@ class ShellCommandJson(TypedDict):
     stdin: str | None
     readsOutputOf: list[int]
     runsOutputOf: list[int]
-    substitutes: list[int]
+    substitutes: list[int]  # the commands in its `$(...)` substitutions
     decision: Action
 
 
@@ -82,8 +82,8 @@ class CheckedTextJson(TypedDict):
 
     text: str
     commands: list[ShellCommandJson]
-    uncertain: list[str]
-    unchecked: list[str]
+    uncertain: list[str]  # reasons why `commands` may be incomplete or wrong
+    unchecked: list[str]  # parts that run, but that the guard did not read
     hits: list[RuleHitJson]
 
 
@@ -95,7 +95,7 @@ class GuardDecisionJson(TypedDict):
     severity: Severity | None
     reason: str | None
     warnings: list[str]
-    modified: object
+    modified: object  # the rewritten parameters, or None
 
 
 class ExplanationJson(TypedDict):
@@ -106,7 +106,7 @@ class ExplanationJson(TypedDict):
     decision: GuardDecisionJson
     exceptions: list[str]  # ids of rules that an exception kept from matching
     unsigned: list[str]  # rules files that would loosen the matched rules if they were signed
-    changes: list[str]
+    changes: list[str]  # the files and globs that the call would change
 
 
 class CorpusFailure(TypedDict):

@@ -69,7 +69,7 @@ def show_mode(cwd: Path, *, json: bool) -> None:
     output.print_text(f"{mode}: {EFFECTS[mode]}")
     if mode not in (user_mode, "watch"):
         output.print_note(f"a rules file of this repository sets this mode; yours is {user_mode}")
-    if watching := describe_watching(RuleLoader(_user_rules_path()).load_sync(None)):
+    if watching := describe_watching(RuleLoader(_user_rules_path()).load_sync(cwd=None)):
         output.print_note(f"the guard {watching}; to end this: claudebench guard mode standard")
     print_load_error(effective)
 
@@ -168,7 +168,7 @@ def read_user_rules() -> RuleFile:
 
 def load_user_rules() -> RuleSet:
     """Return the rules that apply outside of repositories."""
-    return RuleLoader(_user_rules_path()).load_sync(None).rules
+    return RuleLoader(_user_rules_path()).load_sync(cwd=None).rules
 
 
 def change_user_rules(change: Callable[[str], str]) -> Path:

@@ -31,7 +31,9 @@ OVERRIDE = '\n[[override]]\nid = "{}"\naction = "warn"\nwhy = "claudebench guard
 @json_option
 def stats(client: TerminalClient, since: str, json: bool) -> None:
     """Show how often each rule asked and how you answered, and offer to silence those that you always allow."""
-    questions = sorted(recorded_questions(client, None, start_position(since)), key=lambda question: question.time)
+    questions = sorted(
+        recorded_questions(client, workspace=None, after=start_position(since)), key=lambda question: question.time
+    )
     rows = []
     offered = []
     silenceable = _silenceable_rules()

@@ -57,7 +57,7 @@ START_SERVER = ("", "  claudebench init    start the server and connect the agen
 
 def run(url: str, token_file: Path | None, *, json: bool) -> None:
     """Show the sessions until the user quits, or print them once if there is no terminal."""
-    client = connect(url, None, token_file, timeout_s=REPLY_TIMEOUT_S)
+    client = connect(url, workspace=None, token_file=token_file, timeout_s=REPLY_TIMEOUT_S)
     client.acts_as_user = "always"
     if json:
         output.print_json(client.call("session.list", allWorkspaces=True))
@@ -142,7 +142,8 @@ def lines_above(page: ScreenPage, prompt: QuestionPrompt, console: Console) -> l
         first, *rest = wrapped
         return [(first, first_style), *((line, style) for line in rest)]
 
-    lines = wrap(page.alerts, "bold red", "bold red") + wrap(prompt.result.splitlines(), "")
+    lines = wrap(page.alerts, first_style="bold red", style="bold red")
+    lines += wrap(prompt.result.splitlines(), first_style="")
     texts = [*prompt.describe_question(), ""] if prompt.questions else []
     question = wrap([*texts, *prompt.describe_answer()], "bold yellow")
     # Nobody can answer a call that is not completely visible.

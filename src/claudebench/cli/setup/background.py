@@ -105,7 +105,7 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
         if remembered:
             settings = cast("StartSettings", remembered)
         elif options is None:
-            settings = _merge_start_settings(data_dir, {})
+            settings = _merge_start_settings(data_dir, options={})
         else:  # `up --detach`: save nothing, because an agent may have run it with any variables
             return Started(url, is_new=False)
     else:
@@ -237,7 +237,7 @@ def _describe_watching() -> str:
         return ""  # loading the rules takes longer than all the rest
     from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 
-    return describe_watching(RuleLoader(path).load_sync(None))
+    return describe_watching(RuleLoader(path).load_sync(cwd=None))
 
 
 def _read_attention(url: str) -> dict[str, Any]:

@@ -194,7 +194,7 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         files = _files_to_write(options, agents, _server_link(options, DEFAULT_URL), home, data_dir)
         failures = backups.add(files, dry_run=True).failures
         if all(file.agent in failures for file in files):  # nobody would use the server
-            return Setup([], None, [], [], failures)
+            return Setup(agents=[], server=None, changes=[], notes=[], failures=failures)
         # Managed settings are written by root, but the server belongs to the user.
         is_elsewhere = options.server or options.scope == "managed"
         is_update = not is_elsewhere and bool(describe_old_server(data_dir))

@@ -134,7 +134,7 @@ def link_own_server(link: ServerLink, url: str, data_dir: Path) -> ServerLink:
     """Return the link to the user's running server. It has the hook token if the server refuses calls without one."""
     url = on_loopback(url)
     with suppress(OSError):
-        status, *_ = post(f"{url}/mcp", b"{}", {}, background.URL_WITHIN_S)
+        status, *_ = post(f"{url}/mcp", b"{}", headers={}, timeout_s=background.URL_WITHIN_S)
         if status == HTTPStatus.UNAUTHORIZED:
             file = data_dir / "hook-token"
             return link._replace(url=url, token=read_token_file(file), token_file=file)

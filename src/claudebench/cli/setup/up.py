@@ -68,7 +68,7 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **values: str | No
     if child:
         from claudebench.server.run import run
 
-        run(None, json=json)
+        run(settings=None, json=json)  # a child gets its settings from the main process
         return
     from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
     from claudebench.cli.caller import current_workspace

@@ -57,7 +57,7 @@ class AccessControl:
     def __init__(self, app: App) -> None:
         self._app = app
         self._policy = AccessPolicy(app.settings, self._read_tokens, TaskTokens(app.signing_key))
-        self._sessions = BrowserSessions(self._session_secret)
+        self._browser_sessions = BrowserSessions(self._session_secret)
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
         # Both dicts identify a connection by its `closed` future.
@@ -165,7 +165,7 @@ class AccessControl:
     def _find_session(self, request: HttpRequest) -> Identity | None:
         """Return the identity of the request's browser session, or None if it has none."""
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
-        identity = self._sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
+        identity = self._browser_sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
         if not identity:
             return None
         is_local = not identity.member and self.is_own_user(request)
@@ -230,7 +230,7 @@ class AccessControl:
         is_phone = request.query == b"phone"
         if is_phone:
             identity = replace(identity, is_phone=True, machine="phone" if identity.machine else "", address="")
-        code = self._sessions.create_code(None if is_phone else _direct_user(request), identity)
+        code = self._browser_sessions.create_code(None if is_phone else _direct_user(request), identity)
         await self._app.services[Servers].change_login_codes("add", code)
         return HttpResponse(200, encode_json({"loginCode": code, "publicUrl": self._public_url()}))
 
@@ -239,7 +239,7 @@ class AccessControl:
         code = dict(parse_qsl(request.query.decode("latin-1"))).get("code")
         if not code:
             return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
-        session = self._sessions.start(code, _direct_user(request))
+        session = self._browser_sessions.start(code, _direct_user(request))
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
             error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)

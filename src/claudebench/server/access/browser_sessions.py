@@ -49,7 +49,7 @@ class BrowserSessions:
     """
 
     def __init__(self, secret: Callable[[str], bytes], clock: Callable[[], float] = time.time) -> None:
-        self._secret = secret
+        self._secret_for = secret
         self._clock = clock
 
     def create_code(self, user: int | None, identity: Identity) -> str:
@@ -108,7 +108,7 @@ class BrowserSessions:
 
     def _sign(self, purpose: str, content: str) -> str:
         member, _, _ = content.partition(".")
-        return hmac.digest(self._secret(member), f"{purpose} {content}".encode(), "sha256").hex()
+        return hmac.digest(self._secret_for(member), f"{purpose} {content}".encode(), "sha256").hex()
 
 
 def cookie_name(headers: dict[bytes, bytes]) -> str:

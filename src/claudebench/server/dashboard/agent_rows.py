@@ -140,16 +140,18 @@ class AgentRow:
         elif not session.guarded:
             status = AgentStatus("warn", "is-unsure", "Not guarded")
         elif self.is_person:
-            status = AgentStatus("in_progress", "", "Has a task")
+            status = AgentStatus(icon="in_progress", icon_class="", verb="Has a task")
         elif session.silent:
             status = AgentStatus("silent", "is-unsure", "Silent")
         elif session.waits_for and not verb:
-            status = AgentStatus("lock", "", "Waits for", session.waits_for)
+            status = AgentStatus(icon="lock", icon_class="", verb="Waits for", object=session.waits_for)
         elif session.state == "idle":
             status = AgentStatus("pending", "quiet", "Idle")
         else:
             object_ = session.activity.removeprefix(f"{verb} ") if verb else ""
-            status = AgentStatus("in_progress", "", (verb or session.activity).capitalize(), object_)
+            status = AgentStatus(
+                "in_progress", icon_class="", verb=(verb or session.activity).capitalize(), object=object_
+            )
         return status
 
 

@@ -98,7 +98,7 @@ class Attention:
     def _describe_waiting(self) -> Iterator[AttentionItem]:
         """Yield the items that wait for the user's decision, such as lost data, halts, questions and deadlocks."""
         if self.problems.loss:
-            yield AttentionItem("", "loss", self.problems.loss)
+            yield AttentionItem(workspace="", id="loss", text=self.problems.loss)
         for work in self.problems.destroyed:
             text = f"{work.instance_id} destroyed {work.what}. To undo it: claudebench undo {work.call}"
             yield AttentionItem(work.workspace, f"destroyed-{work.workspace}-{work.call}", text)
@@ -157,7 +157,7 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
-    if not page.identity.may_change(""):  # only the owner and operators can act on these
+    if not page.identity.may_change(member=""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []
         problems.destroyed = []

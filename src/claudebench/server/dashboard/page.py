@@ -119,6 +119,7 @@ class PageRequest:
         """
         if not self.app.dispatcher.is_query(command):
             raise ValueError(f"{command} is not a query")
+        # '' selects the caller's default workspace.
         caller = Caller(workspace or self.workspace or self.app.resolve_workspace("", self.identity), self.identity)
         result = (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
         return await mask_copy(result, command)

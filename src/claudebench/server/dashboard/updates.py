@@ -61,9 +61,9 @@ class Update(msgspec.Struct, omit_defaults=True):
 class UpdateFeed:
     """Sends the same updates to all open streams of one identity."""
 
-    def __init__(self, app: App, reader: Identity) -> None:
+    def __init__(self, app: App, viewer: Identity) -> None:
         self._app = app
-        self._reader = reader
+        self._viewer = viewer
         self._streams: set[UpdateStream] = set()
         self._watcher: asyncio.Task[None] | None = None
         self._last_sent: dict[str, Any] = {}  # by field of `Update`
@@ -124,14 +124,14 @@ class UpdateFeed:
         """Poll what needs the user's attention, and send the list whenever it changes."""
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
-                attention = await read_attention(PageRequest(self._app, "", self._reader, "/"))
+                attention = await read_attention(PageRequest(self._app, workspace="", identity=self._viewer, path="/"))
                 items = [AttentionItem(item.workspace, item.id, item.text[:TEXT_MAX]) for item in attention.items]
                 self._send_changed("attention", items)
             await asyncio.sleep(ATTENTION_EVERY_S)
 
     async def _read_written(self) -> dict[str, int]:
-        """Return the number of events ever written to each recently changed workspace that the reader may see."""
-        names = await self._app.services[Workspaces].recently_changed(self._reader)
+        """Return the number of events ever written to each recently changed workspace that the viewer may see."""
+        names = await self._app.services[Workspaces].recently_changed(self._viewer)
         log = self._app.services[EventLog]
         positions = await asyncio.gather(*(log.position(name) for name in names))
         return {name: written for name, (_, written) in zip(names, positions, strict=True)}

@@ -76,7 +76,7 @@ class BacklogMonitor:
     cursors: Cursors
     workspaces: Workspaces
     stalled_queues: StalledQueues
-    given_ms: Callable[[], str] = str
+    given_ms: Callable[[], str] = str  # returns a time that replaces the store's clock in tests, or ''
     measured: dict[str, WorkspaceBacklog] = field(default_factory=dict)
     is_complete: bool = False
     read_at_s: float = field(default_factory=monotonic)

@@ -78,7 +78,7 @@ def _slowest_group(app: ViewOwner, is_wanted: Callable[[str, str], bool]) -> Slo
         for state in backlog.groups
         if is_wanted(workspace, state.group)
     )
-    return max(wanted, default=SlowGroup(0.0, "", ""))
+    return max(wanted, default=SlowGroup(lag_s=0.0, workspace="", name=""))
 
 
 def _slowest_served(app: ViewOwner, *, webhooks: bool) -> SlowGroup:

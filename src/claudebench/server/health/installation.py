@@ -45,7 +45,7 @@ class InstallationChecks:
     def __init__(self, settings: Settings) -> None:
         self._environment = {**os.environ, **_variables(settings)}
         self._update_task: asyncio.Task[None] | None = None
-        self._report = InstallationReport([])
+        self._report = InstallationReport(checks=[])
 
     async def check(self, max_age_ms: int) -> InstallationReport:
         """Return the last report, which is empty before the first one.

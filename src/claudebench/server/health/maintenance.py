@@ -50,7 +50,7 @@ class Maintenance:
     metrics: MetricsCollector
     schedulers: Schedulers
     losses: OpenLosses
-    given_ms: Callable[[], str]
+    given_ms: Callable[[], str]  # returns a time that replaces the store's clock in tests, or ''
     newer_schema_version: int = 0
     rotation: Rotation = field(init=False)  # returns the workspaces to sweep next: all active ones, and a few idle ones
 

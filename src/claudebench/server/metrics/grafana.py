@@ -247,7 +247,7 @@ def _panels() -> Iterator[Json]:
             "type": "row",
             "title": title,
             "collapsed": False,
-            "gridPos": _grid_position(0, y, GRID_COLUMNS, 1),
+            "gridPos": _grid_position(x=0, y=y, width=GRID_COLUMNS, height=1),
             "panels": [],
         }
         x = 0

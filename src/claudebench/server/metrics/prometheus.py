@@ -125,7 +125,9 @@ class ProcessSamples:
         """Request the children's current values, and merge them into `samples`."""
         async with self._reading:  # an earlier reply must not replace a later one
             with suppress(ClaudeBenchError, TimeoutError):
-                request = self._servers.request(TOPIC, b"", PROCESSES_WITHIN_S, self._servers.name)
+                request = self._servers.request(
+                    TOPIC, data=b"", timeout_s=PROCESSES_WITHIN_S, server=self._servers.name
+                )
                 self._packed_by_child |= (await asyncio.wait_for(request, 2 * PROCESSES_WITHIN_S)).received
             for name in self._packed_by_child.keys() - self._servers.children:
                 self._ended_children_totals.merge(
@@ -137,7 +139,7 @@ class ProcessSamples:
 
     async def _answer(self, _: bytes) -> bytes:
         """Reply to the request of `add_to`. The main process sends no values, because it has counted its own."""
-        samples = _measure(self._app, {}) if self._app.child else MetricSamples()
+        samples = _measure(self._app, connections={}) if self._app.child else MetricSamples()
         return msgspec.msgpack.encode(samples.values)
 
 

@@ -121,8 +121,8 @@ class AccessPolicy:
 
     def __init__(self, settings: Settings, tokens: Callable[[], ServerTokens | None], task_tokens: TaskTokens) -> None:
         self.members: Members | None = None  # until the server has started
-        self._workspace = settings.workspace
-        self._accepts_addresses = not settings.is_loopback
+        self._default_workspace = settings.workspace
+        self._accepts_ip_as_host = not settings.is_loopback
         advertised = urlsplit(settings.advertise or "").hostname or ""
         allowed = settings.allowed_hosts.lower().replace(",", " ").split()
         self._host_names = LOOPBACK | {settings.host.lower(), advertised, *allowed} - {""}
@@ -149,7 +149,7 @@ class AccessPolicy:
         name = host_name(host)
         # Any IP address is accepted, unless on loopback: DNS rebinding needs a name.
         is_known = name in self._host_names or (self.members and name in self.members.hosts)
-        if not (is_known or (self._accepts_addresses and _is_address(name))):
+        if not (is_known or (self._accepts_ip_as_host and _is_address(name))):
             raise Refused(403, _wrong_host_message(host), kind="host")
         origin = by_name.get(b"origin")
         if origin is not None and origin.decode("latin-1").lower() not in (f"http://{host}", f"https://{host}"):
@@ -226,7 +226,7 @@ class AccessPolicy:
             if _is_equal(token, tokens.hook):
                 if _accepts_hook_token(path):
                     # Settings of agents contain it, so a copy on another machine must not open every workspace.
-                    workspaces = (self._workspace,) if owner_agent.address else ()
+                    workspaces = (self._default_workspace,) if owner_agent.address else ()
                     return msgspec.structs.replace(owner_agent, workspaces=workspaces)
                 raise Unauthorized("the hook token is valid for /hooks and /mcp only; use another token")
         raise Unauthorized("the token is not valid for this server")

@@ -58,7 +58,9 @@ def read_sender(headers: Mapping[bytes, bytes], query: bytes) -> HookSender:
     """Return what the headers and the query of the URL state about the sender of a hook event."""
     host = headers[b"host"].decode("latin-1").lower()
     return HookSender(
-        server=f"{host}?{query.decode('latin-1')}" if query else host,
+        # The host is needed to check that Claude Code's changed settings still send hooks to this server.
+        # The query is `can-ask=yes` if Gemini or Copilot has a terminal in which it can ask the user.
+        host_and_query=f"{host}?{query.decode('latin-1')}" if query else host,
         entrypoint=headers.get(b"claudebench-entrypoint", b"").decode("latin-1"),
         is_nested=headers.get(b"claudebench-nested") == b"1",
         wait_s=read_wait_s(headers),
@@ -150,7 +152,7 @@ async def _decide(
 
 
 def _merge(clues: SessionClues, header_clues: SessionClues) -> SessionClues:
-    """Add what only the headers contain to the clues of an event."""
+    """Add the headers' process ids and workspace to an event's clues (the details that identify its session)."""
     if not header_clues.pids and not header_clues.workspace:
         return clues
     return msgspec.structs.replace(clues, pids=header_clues.pids, workspace=header_clues.workspace)

@@ -139,7 +139,7 @@ class BodyReader:
     def __init__(self, within_s: float) -> None:
         self._within_s = within_s
         self._buffered_bytes = 0  # the total size of the bodies that are being read
-        self._large_body_lock = asyncio.Lock()
+        self._large_body_lock = asyncio.Lock()  # lets other requests run between the decoding of two large bodies
 
     async def read(self, request: HttpRequest) -> bytes:
         """Return the body of a request.

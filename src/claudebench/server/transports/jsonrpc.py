@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
-NO_CONTENT = HttpResponse(204, b"", ())
+NO_CONTENT = HttpResponse(204, body=b"", headers=())
 NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})
 RpcReply = envelope.JsonRpcReply | envelope.JsonRpcErrorReply
 BatchItem = tuple[msgspec.Raw, envelope.JsonRpcRequest | ClaudeBenchError]
@@ -98,7 +98,7 @@ async def _run_batch(
                 age_ms = max(age_ms, outcome.metadata.age_ms)
     if not replies:
         return NO_CONTENT
-    return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers("", age_ms))
+    return HttpResponse(200, b"[" + b",".join(replies) + b"]", result_headers(position="", age_ms=age_ms))
 
 
 async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Coroutine[Any, Any, Any]]]) -> list[Any]:

@@ -40,7 +40,7 @@ CAPABILITIES_KEY = f"{META}clientCapabilities"
 SERVER_INFO = {"name": "claudebench", "title": "ClaudeBench", "version": __version__}
 CAPABILITIES: Json = {"tools": {}}
 CACHED_MS = 60_000
-ACCEPTED = HttpResponse(202, b"", ())
+ACCEPTED = HttpResponse(202, body=b"", headers=())
 TEXT_MAX = 256
 INSTRUCTIONS = (
     "Several agents share the tasks of this repository. Unless you were started for a task, take one with next_task "

@@ -216,4 +216,4 @@ def encode_response(reply: bytes) -> bytes:
 
 
 def encode_error(error: ClaudeBenchError) -> bytes:
-    return encode_message(Error(envelope.make_error_reply(error, None).error))
+    return encode_message(Error(envelope.make_error_reply(error, id_=None).error))

@@ -70,7 +70,7 @@ def document(api: ApiDescription, headers: dict[bytes, bytes]) -> HttpResponse:
     """Return the OpenRPC document, or 304 if the client has this version."""
     tag = f'"{sha256(api.text).hexdigest()[:ETAG_DIGITS]}"'.encode()
     if _matches_etag(headers.get(b"if-none-match", b""), tag):
-        return HttpResponse(304, b"", ((b"etag", tag), REVALIDATE))
+        return HttpResponse(304, body=b"", headers=((b"etag", tag), REVALIDATE))
     return HttpResponse(200, api.text, (JSON_HEADER, (b"etag", tag), REVALIDATE))
 
 

@@ -98,7 +98,9 @@ class MergeQueue:
             tips, check = await self._merge_target()
             await self._refs.require_not_checked_out()
             await self._refs.require_pushed(tips)
-            await self._commit(f"{tips.landed}^{{tree}}", [], "test")  # only to find out whether signing works
+            await self._commit(
+                f"{tips.landed}^{{tree}}", parents=[], message="test"
+            )  # only to find out whether signing works
             if check is None:
                 check = await self._require_pass(tips.landed, LANDED)
             return check
@@ -134,7 +136,7 @@ class MergeQueue:
             while True:  # repeats if someone else moves the branch during the check
                 tips, _ = await self._merge_target()
                 if existing := await self._find(task, tips.landed):
-                    return Landing("landed", tips.landed, await self.describe(existing.id), [])
+                    return Landing("landed", tips.landed, await self.describe(existing.id), conflicts=[])
                 landing = await self._try_to_land(
                     tips, snapshot.base, snapshot.commit, message, confirm=confirm, on_step=on_step
                 )
@@ -157,7 +159,7 @@ class MergeQueue:
                 if not commit:
                     # `_find` has just filled the cache. If the task appears there, it has already been reverted.
                     if any(_belongs_to(earlier, task) for earlier in self._cached_history):
-                        return Landing("unchanged", tips.landed, CodeChange(), [])
+                        return Landing("unchanged", tips.landed, CodeChange(), conflicts=[])
                     raise NotFound(f"{task['id']} has no commit on {LANDED} in this repository.")
                 message = (
                     f'Revert "{_subject(commit.message)}"\n\n{_sanitize(reason)}\n\n'
@@ -324,7 +326,7 @@ class MergeQueue:
                 return Landing("conflict", tip, await describe_change(self._git, old, new), conflicts)
         change = await describe_change(self._git, tip, tree)
         if not change.file_count and not may_be_empty:
-            return Landing("unchanged", tip, change, [])
+            return Landing("unchanged", tip, change, conflicts=[])
         commit = await self._commit(tree, [tip], f"{message}\n{self._trailers(tip)}")
 
         on_step("checking")
@@ -333,7 +335,7 @@ class MergeQueue:
             # Blame the change only if the check passes without it. Otherwise the merge queue pauses.
             on_step("checking without the change")
             await self._require_pass(tip, LANDED)
-            return Landing("check failed", tip, change, [])
+            return Landing("check failed", tip, change, conflicts=[])
 
         await confirm()
         if not await self._refs.swap(tip, commit):
@@ -341,7 +343,7 @@ class MergeQueue:
         if self._synced_tips == tips:  # the new commit contains the target too, so skip the next comparison
             self._synced_tips = Tips(commit, tips.target)
         change.commit = commit
-        return Landing("landed", tip, change, [])
+        return Landing("landed", tip, change, conflicts=[])
 
     async def _merge_target(self) -> tuple[Tips, CheckResult | None]:
         """Create the landing branch, or bring it up to date with the target.

@@ -253,12 +253,12 @@ class ProgramPool:
             return
         states = self._states.values()
         if self._queue_pause_reason:
-            self._task_loop.throttle(0, is_awaited=False)
+            self._task_loop.throttle(jobs_max=0, is_awaited=False)
         elif all(state.reason for state in states):
             ready_for_probe = [state for state in states if not state.is_waiting]
             self._task_loop.throttle(len(ready_for_probe), is_awaited=any(state.is_awaited for state in states))
         else:
-            self._task_loop.throttle(None)
+            self._task_loop.throttle(jobs_max=None)
 
     async def _follow_clock(self) -> None:
         """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""

@@ -28,7 +28,9 @@ class Checkout(NamedTuple):
     """The checkout in which the worker was started.
 
     Args:
+        top: the root directory of this checkout.
         main: the main checkout, which differs from `top` in a linked worktree.
+        common_dir: the `.git` directory that all worktrees of the repository share.
         subdirectory: where the worker was started, relative to `top`.
         branch: the branch that is checked out, or ''.
         changes: the number of files with uncommitted changes.

@@ -61,7 +61,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         moving_to: the commit whose files are being written.
         setup: a digest of the last setup's inputs; '' if it has not succeeded.
         task_files: while the setup runs, the files that the task had changed before. Otherwise None.
-        setup_files: the files that the setup created or changed, each with its stamp and digest.
+        setup_files: the files that the setup created or changed, each with its stamp (size and ctime) and digest.
         included: the files that were copied from the user's checkout.
         conflicts: the files that had a conflict, and may still have markers.
         port: the value of `PORT` for the worktree's programs.

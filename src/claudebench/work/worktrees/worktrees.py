@@ -398,7 +398,7 @@ class Worktrees:
                 try:
                     await files.set_up(self.project, digest, included, task_files=[], on_output=lambda _: None)
                 except SetupFailed as error:
-                    return CheckResult("failed", error.command, 0, error.output)
+                    return CheckResult("failed", error.command, seconds=0, output=error.output)
             check = self.project.check
             timeout_s = self.project.timeout_s
             return await run_shell(check, files.environment, timeout_s, files.lock, lambda _: None)

@@ -66,7 +66,7 @@ def check_rules(installation: Installation) -> Finding:
     effective = RuleLoader(path, RuleSigner(installation.settings.data_dir)).load_sync(str(Path.cwd()))
     if problem := effective.rules.load_error:
         return error(problem, "correct this file", "until then, every tool call here needs your approval")
-    if watching := describe_watching(RuleLoader(path).load_sync(None)):
+    if watching := describe_watching(RuleLoader(path).load_sync(cwd=None)):
         return warning(f"the guard {watching}", "claudebench guard mode standard", why="dangerous commands run")
     return ok(", ".join(layer.path for layer in effective.layers) or "none of your own")
 

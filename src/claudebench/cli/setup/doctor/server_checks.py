@@ -187,7 +187,7 @@ def check_durability(installation: Installation) -> Finding:
         store = installation.store
         if isinstance(store, ClaudeBenchError):
             return warning("unknown, because the store does not answer")
-        message = store.durability if store else describe_loss(installation.settings, [])
+        message = store.durability if store else describe_loss(installation.settings, infos=[])
     if NO_AOF in message:
         return warning(message, "set appendonly to yes in the store")
     if FEW_REPLICAS in message:

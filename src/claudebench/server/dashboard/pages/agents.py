@@ -72,7 +72,7 @@ async def read_agents(page: PageRequest) -> PageContent:
         "awaited": _find_waiting(rows),
         "groups": _group(shown, user_halts),
         "total": len(rows) + len(workers),
-        "halt": _find_halt(user_halts, ""),
+        "halt": _find_halt(user_halts, workspace=""),
         "other_halts": [halt for halt in halts.halts if halt not in user_halts],
         "usage": {(row.group["workspace"], row.group["session"]): row for row in usage.rows},
         "text": text,

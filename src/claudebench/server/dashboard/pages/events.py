@@ -76,7 +76,7 @@ def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventT
         return _describe_decision(msgspec.json.decode(event.payload, type=HookDecided))
     payload = event.data
     if event.type.startswith(APP_PREFIX) or not isinstance(payload, dict):
-        return EventText("", describe_value(payload))
+        return EventText(words="", code=describe_value(payload))
     if event.type in {"undo.saved", "undo.applied"}:
         verb = f"Undid {payload['target']} in" if "target" in payload else "Changed"
         files = count_noun(payload["files"], "file") if payload["files"] else "the history of git"
@@ -87,7 +87,7 @@ def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventT
     if is_about_task:
         text = task_text or payload.get("doc", {}).get("text")
         if text:
-            return EventText(describe_value(text), "", detail)
+            return EventText(describe_value(text), code="", detail=detail)
     words = catalogue.types[event.type].description if event.type in catalogue.types else event.type
     return EventText(begin_sentence(words) + (":" if code else ""), code, detail)
 
@@ -306,7 +306,7 @@ async def _search(
     try:
         return await read_log(page, workspaces, filters, ROWS, after=after, before=before), ""
     except InvalidParams as error:
-        return LogRows([], [], after, ""), error.message
+        return LogRows(events=[], gaps=[], positions=after, searched_to=""), error.message
 
 
 async def _older_url(page: PageRequest, workspaces: list[str], log: LogRows) -> str:

@@ -52,11 +52,11 @@ async def read_go_to(page: PageRequest) -> PageContent:
 async def _find_agents(page: PageRequest, text: str) -> list[Match]:
     matches = [
         Match(
-            "agents",
-            session.instance_id,
-            f"{page.root}/agents/{session.workspace}/{session.instance_id}",
-            "",
-            session.workspace,
+            icon="agents",
+            text=session.instance_id,
+            url=f"{page.root}/agents/{session.workspace}/{session.instance_id}",
+            id="",
+            workspace=session.workspace,
         )
         for session in (await page.read_all("session.list")).sessions
         if _contains(f"{session.instance_id} {without_hash(session.workspace)}", text)

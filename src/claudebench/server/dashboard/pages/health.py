@@ -83,7 +83,7 @@ async def read_health(page: PageRequest) -> PageContent:
 async def _check_installation(page: PageRequest) -> InstallationReport:
     """Return the report of `claudebench doctor`. It describes the owner's machine, so a guest gets an empty one."""
     if page.identity.is_guest:
-        return InstallationReport([])
+        return InstallationReport(checks=[])
     return await page.app.services[InstallationChecks].check(0 if "check" in page.query else MAX_AGE_MS)
 
 
@@ -120,7 +120,7 @@ async def _read_lags(page: PageRequest) -> list[HealthRow]:
     try:
         replies = await page.read_each("event.lag")
     except ClaudeBenchError:
-        return [HealthRow("", "Readers", "Unknown")]
+        return [HealthRow(level="", name="Readers", message="Unknown")]
     lags_by_group: dict[str, dict[str, GroupLag]] = {}
     for workspace, reply in replies.items():
         for lag in reply.groups:
@@ -155,7 +155,7 @@ async def _read_servers(page: PageRequest) -> list[HealthRow]:
     try:
         fleet = (await page.read("system.metrics", scope="fleet")).fleet
     except ClaudeBenchError:
-        return [HealthRow("", "Servers", "Unknown")]
+        return [HealthRow(level="", name="Servers", message="Unknown")]
     servers = page.app.services[Servers]
     rows = [HealthRow("ok", _host(server.url), f"{server.memory_usage:.0f} MB of memory") for server in fleet.servers]
     for name in fleet.missing:

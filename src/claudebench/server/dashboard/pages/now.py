@@ -61,7 +61,7 @@ async def read_now(page: PageRequest) -> PageContent:
         "is_new": is_new,
         "installed_agents": await asyncio.to_thread(_find_agents) if is_new else [],
         "data_dir": page.app.settings.data_dir,
-        "watching": describe_watching(await page.app.services[RuleLoader].load(None)),
+        "watching": describe_watching(await page.app.services[RuleLoader].load(cwd=None)),
         "settled": answered.calls,
         "workers": workers,
         "usage": usage,

@@ -39,7 +39,7 @@ async def read_rules(page: PageRequest) -> PageContent:
     values = {
         "effective": effective,
         "folder": folder,
-        "watching": describe_watching(await loader.load(None)),
+        "watching": describe_watching(await loader.load(cwd=None)),
         "stopped": stopped,
         "is_cut": is_cut,
         "answers": remembered.answers,
@@ -72,7 +72,7 @@ async def _read_stopped(page: PageRequest, names: list[str]) -> tuple[dict[str, 
     catalogue = page.app.services[EventLog].catalogue
     for name, event in sorted(unique.values(), key=lambda logged: logged.event.time, reverse=True):
         if (event.data.get("wouldBe") or event.data["decision"]) in DECISIONS:
-            stopped[event.data["ruleId"]].append(EventRow(name, event, describe_event(event, catalogue, "")))
+            stopped[event.data["ruleId"]].append(EventRow(name, event, describe_event(event, catalogue, task_text="")))
     return stopped, any(log.searched_to for log in logs)
 
 

@@ -147,7 +147,7 @@ async def read_tasks(page: PageRequest) -> PageContent:
         "groups": groups,
         "usage": {} if is_board else await _read_usage(page, [row for group in groups for row in group.rows]),
         "workspaces": await page.workspaces(),
-        "default_workspace": page.app.resolve_workspace("", page.identity),
+        "default_workspace": page.app.resolve_workspace("", page.identity),  # '' selects the caller's default workspace
         "next_rows": min(limit + ROWS_MIN, ROWS_MAX),
         "url": partial(_url, page),
         "states": STATES,
