@@ -69,7 +69,11 @@ class StoreCopy(msgspec.Struct, frozen=True):
 
 
 class BackupManifest(msgspec.Struct, frozen=True, rename="camel"):
-    """The contents of a backup. `record` is `sqlite`, `tables` or `none`."""
+    """The contents of a backup.
+
+    `format` is the version of the file format, and `version` the ClaudeBench version that wrote it. `record` is how the
+    SQL database was copied: `sqlite`, `tables` or `none`.
+    """
 
     format: int
     version: str

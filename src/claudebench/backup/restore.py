@@ -1,4 +1,7 @@
-"""Restores a backup: builds a new data directory next to the old one, then exchanges the two in one step."""
+"""Restores a backup: builds a new data directory next to the old one, then exchanges the two in one step.
+
+The *store* is Redis or Valkey, which has the live state. The *record* is the SQL database, which has the history.
+"""
 
 from __future__ import annotations
 
@@ -196,7 +199,7 @@ async def _build_data_dir(new_dir: Path, manifest: BackupManifest, settings: Set
     """Turn an unpacked backup into a data directory, and fill the external store and database if there are any."""
     if manifest.store.kind == "rdb":
         convert_to_aof(new_dir / SNAPSHOT_FILE, new_dir, APPEND_ONLY, MANIFEST)
-        await _load_store(new_dir, None)
+        await _load_store(new_dir, keys=None)
     else:
         (new_dir / ENGINE_FILE).unlink(missing_ok=True)
         if not settings.redis_url:

@@ -1,4 +1,7 @@
-"""Creates a backup of a running server or of a data directory that is not in use."""
+"""Creates a backup of a running server or of a data directory that is not in use.
+
+The *store* is Redis or Valkey, which has the live state. The *record* is the SQL database, which has the history.
+"""
 
 from __future__ import annotations
 
@@ -115,7 +118,7 @@ async def _copy_store(source: BackupSource, folder: Path) -> StoreCopy:
     schema_version = await read_schema_version(source.connection)
     if source.data_dir:
         await save_snapshot(source.connection, source.data_dir, folder)
-        return StoreCopy("rdb", name, version, schema_version, 0)
+        return StoreCopy("rdb", name, version, schema_version, keys=0)
     _, count = await dump_keys(source.connection, folder)
     return StoreCopy("keys", name, version, schema_version, count)
 
@@ -139,7 +142,7 @@ async def _open_source(settings: Settings) -> AsyncIterator[BackupSource]:
     """Open the external store, the store of the running server, or a store started for the backup."""
     if settings.redis_url:
         async with open_connection(StoreAddress.from_url(settings.redis_url)) as connection:
-            yield BackupSource(connection, None)
+            yield BackupSource(connection, data_dir=None)
         return
     data_dir = DataDir(settings.data_dir)
     if holder := data_dir.find_holder():

@@ -113,13 +113,15 @@ def propose(top: Path) -> ProposedCommands:
 def _propose_other(top: Path) -> ProposedCommands:
     """Propose a check for a Rust, Go or Make project. The proposal is empty for anything else."""
     if cargo := _read(top / "Cargo.toml"):
-        return ProposedCommands("", "cargo test --workspace" if "[workspace]" in cargo else "cargo test", "Cargo.toml")
+        return ProposedCommands(
+            setup="", check="cargo test --workspace" if "[workspace]" in cargo else "cargo test", source="Cargo.toml"
+        )
     if _read(top / "go.mod"):
-        return ProposedCommands("", "go test ./...", "go.mod")
+        return ProposedCommands(setup="", check="go test ./...", source="go.mod")
     targets = re.findall(r"(?m)^(test|check) *:(?!:?=)", _read(top / "Makefile"))
     for target in ("test", "check"):
         if target in targets:
-            return ProposedCommands("", f"make {target}", "Makefile")
+            return ProposedCommands(setup="", check=f"make {target}", source="Makefile")
     return ProposedCommands()
 
 

@@ -57,7 +57,7 @@ def read_names() -> SavedWorkspaceNames:
         content = json.loads(names_file().read_text(encoding="utf-8"))
         return SavedWorkspaceNames(dict(content["owners"]), dict(content["joined"]), dict(content.get("latest", ())))
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        return SavedWorkspaceNames({}, {}, {})
+        return SavedWorkspaceNames(owners={}, joined={}, latest={})
 
 
 @contextmanager
@@ -119,7 +119,10 @@ def without_hash(workspace: str) -> str:
 
 
 def shorten_workspaces(names: Iterable[str]) -> dict[str, str]:
-    """Return the shortest name for each workspace that `expand_workspace` maps back to it."""
+    """Map each workspace to its short name, which is its name without the final hash.
+
+    Workspaces that share a short name keep their full names, so that `expand_workspace` can map each result back.
+    """
     short_names = {name: without_hash(name) for name in names}
     uses = Counter(short_names.values())
     return {name: short if uses[short] == 1 else name for name, short in short_names.items()}
@@ -165,7 +168,7 @@ def find_workspace_and_notes(directory: Path | str) -> WorkspaceChoice:
     """
     repository = find_repository(directory)
     if repository is None:
-        return WorkspaceChoice("")
+        return WorkspaceChoice(name="")
     name, notes = _choose_workspace(repository)
     previous_name = _record_name_change(repository, name)
     if not previous_name:
@@ -204,7 +207,7 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     """
     wanted, notes = _read_project_file(repository.project_file)
     if not wanted and not repository.root:
-        return WorkspaceChoice("", notes)
+        return WorkspaceChoice(name="", notes=notes)
     names = read_names()
     # A repository may be saved under its canonical address, its origin's address as written, or its directory.
     as_written = repository._replace(identity=repository.address)

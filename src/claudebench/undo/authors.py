@@ -6,6 +6,9 @@ the user or a background command made the change.
 
 The author is unclear if several agents qualify. It is also unclear until the call reports its end, because the call may
 have been refused.
+
+The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
+a git directory.
 """
 
 from __future__ import annotations
@@ -157,8 +160,8 @@ class ChangeAuthors:
         self._journal = journal
         self.running: dict[str, RunningCall] = {}  # by the server's token, oldest first
         self._placeholder_id = 0  # 0 until a change needs the placeholder call
-        self._workspace = ""
-        self._roots = [b""]
+        self._workspace = ""  # the placeholder call's workspace
+        self._roots = [b""]  # the placeholder call's roots
 
     def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
         """Assign further unattributed changes to a new placeholder call with this workspace and these roots."""
@@ -182,7 +185,9 @@ class ChangeAuthors:
             authors = {call.id: is_sure for call in calls}
         else:
             if not self._placeholder_id:
-                self._placeholder_id = self._journal.add_call(self._workspace, "", OUTSIDE, self._roots, running=None)
+                self._placeholder_id = self._journal.add_call(
+                    self._workspace, agent="", summary=OUTSIDE, roots=self._roots, running=None
+                )
             authors = {self._placeholder_id: True}
         self._journal.add_change(path, old, new, authors, is_history=is_history)
 

@@ -2,6 +2,8 @@
 
 An undo only adds to a repository: objects, deleted branches and tags, stashes, and a new reference for commits that a
 branch no longer contains. It never moves a branch. Dulwich reads the repository, so no hook or filter runs.
+
+The *journal* is the SQLite database of saved file versions and changes.
 """
 
 from __future__ import annotations

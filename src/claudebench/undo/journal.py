@@ -103,7 +103,7 @@ class FileVersion(NamedTuple):
         return len(self.content) > HASH_BYTES
 
 
-ABSENT = FileVersion(0, b"")
+ABSENT = FileVersion(mode=0, content=b"")
 """The version of a path that does not exist."""
 
 
@@ -153,7 +153,7 @@ class Journal:
         self.commit = database.commit
         self._create_sql_function = database.create_function
         self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
-        self._unused: set[bytes] = set()  # contents that are about to be deleted
+        self._unused_contents: set[bytes] = set()  # contents that are about to be deleted
         self.growth = 0.0  # bytes added since the last expiry, as a share of the size limit
 
     def read_value(self, query: str, *values: object) -> Any:
@@ -173,7 +173,7 @@ class Journal:
         query = "SELECT signature, mode, content FROM files WHERE directory = ? AND name = ?"
         row = self.run(query, os.path.split(path)).fetchone()
         if row is None:
-            return SeenFile(0, ABSENT)
+            return SeenFile(signature=0, version=ABSENT)
         signature, mode, content = row
         return SeenFile(signature, FileVersion(mode, content))
 
@@ -268,7 +268,7 @@ class Journal:
     def save(self, data: bytes, share: float = 1.0) -> bytes:
         """Store a content and return its id. Return UNSAVED if it is new and `share` of the size limit is used up."""
         content = hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).digest()
-        self._unused.discard(content)  # an expiry in progress must not delete it now
+        self._unused_contents.discard(content)  # an expiry in progress must not delete it now
         if not self.read_value("SELECT 1 FROM contents WHERE id = ?", content):
             if not self.has_room(share):
                 return UNSAVED
@@ -378,10 +378,10 @@ class Journal:
         """
         self.run("DELETE FROM changes WHERE id NOT IN (SELECT change FROM authors)")
         unused = self.run(f"SELECT id FROM contents WHERE id NOT IN ({_USED_CONTENTS})")
-        self._unused.update(dropped_contents)
-        self._unused.update(content for (content,) in unused)
-        while self._unused:
-            self.run("DELETE FROM contents WHERE id = ?", (self._unused.pop(),))
+        self._unused_contents.update(dropped_contents)
+        self._unused_contents.update(content for (content,) in unused)
+        while self._unused_contents:
+            self.run("DELETE FROM contents WHERE id = ?", (self._unused_contents.pop(),))
             yield
         self.commit()
         linked = self.run(f"SELECT content FROM ({_USED_CONTENTS}) WHERE length(content) > {HASH_BYTES}")
@@ -406,7 +406,7 @@ class Journal:
         saved = {(file, version.content) for file, version in versions if version.is_copied or version.is_linked}
 
         # Erase these contents under every path, since the file may have been copied. An empty file holds no secret.
-        empty_content = self.save(b"")
+        empty_content = self.save(data=b"")
         erased = {content for _, content in saved} - {empty_content}
         self._create_sql_function("is_erased", 1, erased.__contains__)
         self.run("UPDATE files SET content = ? WHERE is_erased(content)", (UNSAVED,))

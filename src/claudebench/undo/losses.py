@@ -5,6 +5,9 @@ Work is measured in lines that are neither committed nor left in any file that t
 - An edit: the file keeps more than a fifth of its uncommitted lines.
 - Program output: the file was overwritten by a call that did not name it.
 - An agent's own work: files that it created, and its own changes to a file that the call names.
+
+The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
+a git directory.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange
     """Describe what a call's changes (newest first) have destroyed. Return '' if it is too little to report."""
     root = call.roots[0]
     deleted_git_dir = any(change.path == root + b"/.git" and change.new == ABSENT for change in changes)
-    if deleted_git_dir or any(history.find_lost_objects(journal, changes, [])):
+    if deleted_git_dir or any(history.find_lost_objects(journal, changes, lost=[])):
         return "the repository"
     if any(change.path.endswith(b"/refs/stash") and change.new != ABSENT for change in changes):
         return ""  # the work was stashed

@@ -3,6 +3,9 @@
 A file's changes are reverted newest first. A three-way merge preserves what others have changed since. If the merge
 conflicts, or the current content could not be saved, the file is skipped. So is everything that depends on it: its
 directory, the other files of its SQLite database, and any file to which its content was moved.
+
+The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
+a git directory.
 """
 
 from __future__ import annotations

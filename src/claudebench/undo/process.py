@@ -2,6 +2,8 @@
 
 Each message is a length-prefixed pickle. An unexpected error, such as a full disk, ends the process. SQLite then rolls
 back the open transaction, and the next process scans every checkout again.
+
+The *journal* is the SQLite database of saved file versions and changes.
 """
 
 from __future__ import annotations
@@ -73,8 +75,8 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
 
 def main() -> None:
     """Serve requests until the server closes standard input or the process is idle. Delete a corrupt database."""
-    requests = Connection(0, writable=False)
-    replies = Connection(1, readable=False)
+    requests = Connection(0, writable=False)  # standard input
+    replies = Connection(1, readable=False)  # standard output
     folder, limits, running_tokens = requests.recv()
     os.umask(0o022)  # for directories that an undo creates; the folder's own mode keeps the snapshots private
     folder.mkdir(mode=0o700, exist_ok=True)

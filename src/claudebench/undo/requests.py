@@ -1,6 +1,9 @@
 """The requests that the snapshot process serves.
 
 Methods that can take long are generators. At each `yield`, the process may commit the journal and run other requests.
+
+The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
+a git directory.
 """
 
 from __future__ import annotations
@@ -301,7 +304,9 @@ class UndoRequests:
         undo_id = ""
         if fingerprint and any(step.writes for step in steps):
             summary = f"undo {selection.target}"
-            undo_call = self._journal.add_call(scope.workspace, "", summary, scope.roots, running=b"")
+            undo_call = self._journal.add_call(
+                scope.workspace, agent="", summary=summary, roots=scope.roots, running=b""
+            )
             restore.carry_out(self._journal, self._scanner, undo_call, steps, planner.cancelled)
             undo_id = f"c-{undo_call}"
 

@@ -3,6 +3,9 @@
 An undo survives a crash. It first records all its steps in the journal, as the changes of a new call. It then replaces
 each file by an atomic rename. Finally, `settle` removes the recorded changes that did not reach the disk. `settle` also
 runs after a crash, so repeating the undo completes the remaining steps.
+
+The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
+a git directory.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ take turns, and an edit does not have to wait for the first scan of a large chec
 
 A path that was never visited is unknown, not absent. When an existing directory is listed for the first time, its
 entries are therefore not reported as changes.
+
+The *journal* is the SQLite database of saved file versions and changes. A path's *signature* is a hash of its `stat`
+result. The signature 0 makes the next scan read the path again.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ class Scanner:
                 self._journal.run("DELETE FROM roots WHERE path = ?", (root,))
                 if not any(is_within(root, other) for other in self.roots):
                     self._journal.remove_below(root)
-                    self._journal.put(root, 0, ABSENT)
+                    self._journal.put(root, signature=0, version=ABSENT)
                     self._pending = {path: scan for path, scan in self._pending.items() if not is_within(path, root)}
 
     def scan(self, roots: Sequence[bytes], *, is_full: bool = False) -> Iterator[None]:
@@ -140,7 +143,7 @@ class Scanner:
     def _save_file(self, path: bytes, status: os.stat_result | None, share: float) -> SeenFile:
         """Save the content of a file or symbolic link if possible, and return its signature and version."""
         if status is None:
-            return SeenFile(0, ABSENT)
+            return SeenFile(signature=0, version=ABSENT)
         mode = status.st_mode
         if path in self._journal.forgotten:
             return SeenFile(_signature(status), FileVersion(mode, FORGOTTEN))
@@ -168,7 +171,9 @@ class Scanner:
         self.roots.add(root)
         self._journal.run("REPLACE INTO roots VALUES (?, ?)", (root, time()))
         if self._journal.get(root).version == ABSENT and os.path.isdir(root):
-            self._journal.put(root, 0, FileVersion(os.lstat(root).st_mode, UNSAVED))  # a directory not listed yet
+            self._journal.put(
+                root, signature=0, version=FileVersion(os.lstat(root).st_mode, UNSAVED)
+            )  # a directory not listed yet
             self._pending[root] = 0  # with the number 0, every scan of this root visits it
 
     def _visit(self, path: bytes, share: float) -> bool:
@@ -223,7 +228,7 @@ class Scanner:
             is_new_and_excluded = old == ABSENT and content == EXCLUDED
             if mode != old.mode and not is_new_and_excluded:
                 self._on_change(path, old, new)
-            self._journal.put(path, 0, new)
+            self._journal.put(path, signature=0, version=new)
         return content in (LISTED, UNSAVED)
 
     def _queue_entries(self, directory: bytes, scan_number: int, share: float) -> list[bytes]:
@@ -240,7 +245,7 @@ class Scanner:
             return []
 
         if is_first_listing:  # add the entries as unsaved, so that their visit saves them without reporting a change
-            self._journal.put(directory, 0, version._replace(content=LISTED))
+            self._journal.put(directory, signature=0, version=version._replace(content=LISTED))
             for name, status in on_disk.items():
                 path = prefix + name
                 if status and not self._is_ignored(path) and self._journal.get(path).version == ABSENT:

@@ -47,7 +47,7 @@ class OpenCall:
     key: str  # the agent's id for the call, or else the tool's name
     start: CallStart
     token: str  # identifies the call to the snapshot process
-    saved: asyncio.Future[Any]  # the reply to the `begin` request
+    begin_reply: asyncio.Future[Any]  # resolves when the snapshot before the call has been taken or has failed
     timer: asyncio.TimerHandle | None = None  # ends the call after CALL_MAX_S
     has_dialog: bool = False  # the agent has shown the user a permission dialog for it
 
@@ -105,7 +105,7 @@ class Snapshots:
                 call.timer = loop.call_later(CALL_MAX_S, lambda: self._end(call, is_late=True))
                 self._open_calls.setdefault((start.workspace, start.agent), []).append(call)
                 self._tokens.add(token)
-                saved: CallSnapshot = _result_or_raise(await asyncio.shield(call.saved))
+                saved: CallSnapshot = _result_or_raise(await asyncio.shield(call.begin_reply))
                 return saved
         except TimeoutError:
             return CallSnapshot(f"the snapshot was not taken within {self.wait_s:g} seconds")
@@ -199,7 +199,7 @@ class Snapshots:
     async def _scan_after(self, call: OpenCall, options: dict[str, float]) -> Any:
         """Send a call's `end` request once its `begin` request is answered, and return the `EndedCall` or None."""
         try:
-            await asyncio.shield(call.saved)
+            await asyncio.shield(call.begin_reply)
             try:
                 return await self.request("end", call.token, **options)
             except Unavailable:  # the process was killed; the next one recovers the call from the journal

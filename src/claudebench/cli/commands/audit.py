@@ -139,7 +139,7 @@ def _verify_file(file: Path, key: Path) -> VerifiedChain:
     with output.progress("rows") as report:
         chain = verify_file(file, read_keys(key), report)
     findings = msgspec.to_builtins(chain.findings())
-    summary = ChainSummary(workspace=chain.workspace, rows=chain.rows, last=chain.last)
+    summary = ChainSummary(workspace=chain.workspace, rows=chain.row_count, last=chain.last_seq)
     if chain.head:
         summary["head"] = msgspec.to_builtins(chain.head)
     return VerifiedChain(summary, findings)

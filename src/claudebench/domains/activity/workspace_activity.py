@@ -93,7 +93,7 @@ class EventCounts:
     """The last hour's event counts per series and slot, and a histogram of the guard's decision times per interval."""
 
     def __init__(self) -> None:
-        self._durations: dict[int, Counter[int]] = {}
+        self._durations: dict[int, Counter[int]] = {}  # interval -> histogram of the guard's decision times
         self._series = {name: SlotRing(INTERVALS * INTERVAL_SLOTS) for name in ("events", "pending", *SERIES, *KINDS)}
 
     def add(self, event: EventSummary) -> None:
@@ -291,7 +291,7 @@ class WorkspaceActivity:
         self.needs_read = False  # whether `ActivityReader` must read the log again
         self.counts = EventCounts()
         self.sessions: dict[str, SessionSlots] = {}
-        self._series: dict[str, Series] = {}
+        self._series_cache: dict[str, Series] = {}
         self._series_cache_key: tuple[str, bool, int] | None = None
 
     def add(self, summary: LogSummary) -> None:
@@ -327,9 +327,9 @@ class WorkspaceActivity:
         """Return the series of `EventCounts` for each interval until now. `pending` is the number at its end."""
         cache_key = (self.position, self.is_complete, now_ms // SLOT_MS)
         if self._series_cache_key != cache_key:
-            self._series = self._compute_series(now_ms)
+            self._series_cache = self._compute_series(now_ms)
             self._series_cache_key = cache_key
-        return self._series
+        return self._series_cache
 
     def _compute_series(self, now_ms: int) -> dict[str, Series]:
         """Return each series with one value per interval. An interval that was not read completely has None."""

@@ -43,7 +43,7 @@ class DesktopNotices:
 
     store: QuestionStore
     workspaces: Workspaces
-    given_ms: Callable[[], str]
+    given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
     _shown: set[tuple[str, str]] = field(default_factory=set)  # workspace and question id
 
     async def run(self) -> None:

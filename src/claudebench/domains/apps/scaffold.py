@@ -36,7 +36,10 @@ def write_app(name: str, directory: Path, domains: Collection[str]) -> list[Path
     if find_spec(name):
         raise SettingsError(f"a module named {name!r} is already installed; choose another name")
     target.mkdir(parents=True)
-    return [_write(target, name, parts, text) for parts, text in _template_files(files(__package__) / "template", ())]
+    return [
+        _write(target, name, parts, text)
+        for parts, text in _template_files(files(__package__) / "template", parents=())
+    ]
 
 
 def _check_name(name: str, domains: Collection[str]) -> None:

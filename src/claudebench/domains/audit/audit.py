@@ -1,4 +1,8 @@
-"""`audit.*`: read, verify and accept the audit. All commands need the operator token."""
+"""`audit.*`: read, verify and accept the audit. All commands need the operator token.
+
+A workspace's audit is a chain of signed rows. Its *head* is the store's copy of the newest row's number (`seq`) and
+signature (`mac`). A *key range* records which key signed which rows.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +95,7 @@ class AuditService:
 async def verify(request: model.AuditVerifyRequest, context: Context, audit: AuditService) -> model.AuditVerifyResult:
     """Check the audit for altered, deleted, inserted and moved rows, and return the findings."""
     writer = await audit.wait_for(context.workspace, request)
-    after = AuditHead(request.after_seq, "", request.mac, "")
+    after = AuditHead(request.after_seq, id="", mac=request.mac, key="")
     # The request's cursor has only a row's number and mac, which is all that the check needs to continue.
     result = await writer.verify(context.workspace, after, request.limit, request.timeout_ms)
     return model.AuditVerifyResult(

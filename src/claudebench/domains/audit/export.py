@@ -3,6 +3,9 @@
 The first JSON line contains the workspace, the head and the key ranges. CSV has only the workspace, in each row.
 Therefore the verification of a CSV file cannot detect that rows at the end are missing, or that a row names a lost key
 that was not in use when the row was written.
+
+A workspace's audit is a chain of signed rows. Its *head* is the store's copy of the newest row's number (`seq`) and
+signature (`mac`). A *key range* records which key signed which rows.
 """
 
 from __future__ import annotations
@@ -50,16 +53,18 @@ class AuditExporter:
         """Write the header to `file`."""
         self._file = file
         self._workspace = workspace
-        self._csv: Any = csv.writer(file) if format_ == "csv" else None
-        if self._csv:
-            self._csv.writerow(COLUMNS)
+        self._csv_writer: Any = csv.writer(file) if format_ == "csv" else None
+        if self._csv_writer:
+            self._csv_writer.writerow(COLUMNS)
         else:
             self._write_line(ExportHeader(FORMAT, workspace, chain.head, chain.key_ranges))
 
     def write(self, rows: list[AuditRow]) -> None:
         for row in rows:
-            if self._csv:
-                self._csv.writerow((self._workspace, *(getattr(row, name) for name in AuditRow.__struct_fields__)))
+            if self._csv_writer:
+                self._csv_writer.writerow(
+                    (self._workspace, *(getattr(row, name) for name in AuditRow.__struct_fields__))
+                )
             else:
                 self._write_line(row)
 
@@ -83,8 +88,8 @@ def verify_file(path: Path, keys: AuditKeys, report_progress: Callable[[int, int
             verifier = AuditChainVerifier(keys, header.workspace, head=header.head, key_ranges=header.key_ranges)
             for row in rows:
                 verifier.feed([row])
-                if verifier.rows % ROWS_PER_REPORT == 0:
-                    report_progress(verifier.rows, header.head.seq if header.head else None)
+                if verifier.row_count % ROWS_PER_REPORT == 0:
+                    report_progress(verifier.row_count, header.head.seq if header.head else None)
     except (UnicodeDecodeError, OSError) as error:
         raise SettingsError(f"{path} cannot be read: {error}") from None
     return verifier
@@ -95,7 +100,7 @@ def _read_json_lines(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
     try:
         header = msgspec.json.decode(file.readline(), type=ExportHeader)
     except msgspec.DecodeError as error:
-        raise _invalid_line(file, 1, error) from None
+        raise _invalid_line(file, number=1, reason=error) from None
 
     def rows() -> Iterator[AuditRow]:
         for number, line in enumerate(file, 2):

@@ -93,7 +93,7 @@ class AuditChainState(msgspec.Struct, rename="camel", frozen=True):
     key_ranges: tuple[AuditKeyRange, ...] = ()
 
 
-EMPTY_HEAD = AuditHead(0, "", "", "")
+EMPTY_HEAD = AuditHead(seq=0, id="", mac="", key="")
 EMPTY_CHAIN = AuditChainState()
 
 
@@ -164,7 +164,19 @@ def make_checkpoint(secret: bytes, workspace: str, row: AuditRow) -> AuditRow:
     """Return the row that replaces `row` and all rows before it. A valid checkpoint is returned unchanged."""
     signature = _compute_mac(secret, workspace, row.mac, row.seq, (CHECKPOINT, row.id, row.at, row.key))
     detail = _encode({"signature": signature}).decode()
-    return AuditRow(row.seq, row.id, row.at, "", "", CHECKPOINT, "-", "expired", detail, row.key, row.mac)
+    return AuditRow(
+        row.seq,
+        row.id,
+        row.at,
+        actor="",
+        role="",
+        action=CHECKPOINT,
+        subject="-",
+        outcome="expired",
+        detail=detail,
+        key=row.key,
+        mac=row.mac,
+    )
 
 
 def _compute_mac(secret: bytes, workspace: str, previous_mac: str, seq: int, fields: Sequence[str]) -> str:
@@ -219,10 +231,10 @@ def encode_detail(payload: bytes, type_: str = "") -> str:
         return decode_text(masked)
     try:
         value = _decode(masked)
-        detail = _encode(_mask_value(value, 0))
+        detail = _encode(_mask_value(value, depth=0))
         if len(detail) > DETAIL_MAX and isinstance(value, dict):
             summary = {name: _summarize(member) for name, member in value.items()}
-            detail = _encode(_mask_value(summary, 0) | _digest(payload))
+            detail = _encode(_mask_value(summary, depth=0) | _digest(payload))
     except (msgspec.DecodeError, RecursionError, UnicodeError):
         detail = b""
     if not detail or len(detail) > DETAIL_MAX:

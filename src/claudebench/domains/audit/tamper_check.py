@@ -3,6 +3,10 @@
 The rows are fed in the order of `seq`, in any number of batches. A row is valid if its mac matches the mac of the
 previous row. Otherwise it is a suspect until all rows are known: it was altered, it was moved from another position, or
 only the previous row is wrong. Consecutive rows with the same problem are one finding.
+
+A row's `mac` is its signature, which also covers the previous mac. The *head* is the store's copy of the newest row's
+number and mac. A *checkpoint* is a signed row that replaces the expired rows. It keeps the number and the mac of the
+last of them, so the chain can be verified from there.
 """
 
 from __future__ import annotations
@@ -70,8 +74,8 @@ class AuditChainVerifier:
     after: AuditHead = EMPTY_HEAD
     head: AuditHead | None = None
     key_ranges: Sequence[AuditKeyRange] = ()
-    rows: int = 0  # how many rows were checked
-    last: int = 0  # the highest row number so far
+    row_count: int = 0  # how many rows were checked
+    last_seq: int = 0  # the highest row number so far
     _previous_macs: tuple[str, ...] = ()  # the macs that the next row may follow; none after a gap
     _shift: int = 0
     _last_valid: AuditHead = EMPTY_HEAD  # the last row with a valid mac, under the number that was signed
@@ -85,7 +89,7 @@ class AuditChainVerifier:
     def __post_init__(self) -> None:
         self._previous_macs = (self.after.mac,)
         self._last_valid = self.after
-        self.last = self.after.seq
+        self.last_seq = self.after.seq
 
     def feed(self, rows: Iterable[AuditRow]) -> None:
         for row in rows:
@@ -93,15 +97,15 @@ class AuditChainVerifier:
 
     def _check_row(self, row: AuditRow) -> None:
         """Check the next row's number, key and mac, and record any problem."""
-        self.rows += 1
+        self.row_count += 1
         if self.head and row.seq == self.head.seq:
             self._head_row = row
-        if row.action == CHECKPOINT and row.seq > self.last and self._accept_checkpoint(row):
+        if row.action == CHECKPOINT and row.seq > self.last_seq and self._accept_checkpoint(row):
             return
-        if row.seq > self.last + 1:
-            self._add_finding("dropped", self.last + 1, row.seq - 1, "rows are missing")
+        if row.seq > self.last_seq + 1:
+            self._add_finding("dropped", self.last_seq + 1, row.seq - 1, "rows are missing")
             self._previous_macs = ()
-        elif row.seq <= self.last:
+        elif row.seq <= self.last_seq:
             self._add_finding("inserted", row.seq, row.seq, f"the number {row.seq} is repeated or out of order")
         if self._previous_key not in {"", row.key}:
             self._retired_keys.add(self._previous_key)
@@ -112,17 +116,21 @@ class AuditChainVerifier:
             macs: tuple[str, ...] = ()
         else:
             macs = self._check_mac(secret, row)
-        self.last = max(self.last, row.seq)
+        self.last_seq = max(self.last_seq, row.seq)
         self._previous_macs = tuple(dict.fromkeys((row.mac, *macs)))
 
     def _accept_checkpoint(self, row: AuditRow) -> bool:
-        """Continue the chain from a checkpoint row. Return False if its signature is wrong."""
+        """Continue the chain from a checkpoint, so that the expired rows before it are not reported as missing.
+
+        Return False if its signature is wrong; the caller then checks it as an ordinary row. If its key is unavailable,
+        the signature cannot be checked. That is recorded as a finding, and the chain still continues from it (True).
+        """
         secret = self.keys.secrets.get(row.key)
         if secret is None:
             self._add_unknown_key(row)
         elif row != make_checkpoint(secret, self.workspace, row):
             return False
-        self.last = row.seq
+        self.last_seq = row.seq
         self._previous_macs = (row.mac,)
         self._last_valid = head_of(row)
         self._previous_key = row.key
@@ -215,7 +223,7 @@ class AuditChainVerifier:
     @property
     def end(self) -> AuditHead:
         """The last row that was fed; pass it as `after` to check the rest."""
-        return AuditHead(self.last, "", self._previous_macs[0] if self._previous_macs else "", "")
+        return AuditHead(self.last_seq, id="", mac=self._previous_macs[0] if self._previous_macs else "", key="")
 
     def set_head_row(self, row: AuditRow | None) -> None:
         """Set the row with the number of the head, if it is not among the rows that are fed."""
@@ -230,9 +238,11 @@ class AuditChainVerifier:
 
     def _suspect_findings(self) -> Iterator[AuditFinding]:
         """Classify the rows with a wrong mac as moved or altered, or report that the whole chain was rewritten."""
-        are_all_suspect = self.rows > 1 and self._suspect_count == self.rows
+        are_all_suspect = self.row_count > 1 and self._suspect_count == self.row_count
         if are_all_suspect and self.after.seq == 0:
-            yield AuditFinding("rewritten", 1, self.last, "no row is signed with the key that it names")
+            yield AuditFinding(
+                "rewritten", seq=1, to=self.last_seq, message="no row is signed with the key that it names"
+            )
             return
         moved = self._find_moved() if len(self._suspects) <= MOVED_SUSPECTS_MAX else {}
         for suspect in self._suspects:
@@ -261,21 +271,21 @@ class AuditChainVerifier:
     def _head_findings(self) -> Iterator[AuditFinding]:
         """Compare the end of the chain with the head in the store, and yield the differences."""
         if self.head is None:
-            if self.last > AHEAD_MAX:
-                yield AuditFinding("headless", 1, self.last, "the store has no head for this chain")
+            if self.last_seq > AHEAD_MAX:
+                yield AuditFinding("headless", seq=1, to=self.last_seq, message="the store has no head for this chain")
             return
         head = self.head
         if head.key and not self.keys.knows(head.key):
             source = self.keys.source or "the key file"
             message = f"the head was signed with the key {head.key[:16]}, which is not in {source}"
             yield AuditFinding("key", head.seq, head.seq, message)
-        if head.seq > self.last:
-            yield AuditFinding("cut", self.last + 1, head.seq, "these rows were deleted from the end of the chain")
+        if head.seq > self.last_seq:
+            yield AuditFinding("cut", self.last_seq + 1, head.seq, "these rows were deleted from the end of the chain")
         elif self._head_row and head_of(self._head_row) != head:
             yield AuditFinding("rewritten", head.seq, head.seq, "this row differs from the head in the store")
-        if self.last - head.seq > AHEAD_MAX:
+        if self.last_seq - head.seq > AHEAD_MAX:
             yield AuditFinding(
-                "ahead", head.seq + 1, self.last, f"the head in the store is more than {AHEAD_MAX:,} rows behind"
+                "ahead", head.seq + 1, self.last_seq, f"the head in the store is more than {AHEAD_MAX:,} rows behind"
             )
 
 

@@ -6,6 +6,9 @@ until the operator accepts the chain.
 
 Each workspace's rows form a hash chain in SQL. Its head is a copy of the newest row's number (`seq`) and signature
 (`mac`), which the store (Redis) keeps as independent evidence.
+
+A *checkpoint* is a signed row that replaces the expired rows. It keeps the number and the mac of the last of them, so
+the chain can be verified from there.
 """
 
 from __future__ import annotations
@@ -69,7 +72,8 @@ _ROW_COLUMNS = tuple(AUDIT.c[name] for name in AuditRow.__struct_fields__)
 class AuditCheckResult:
     """The result of verifying a part of a chain.
 
-    `last` is the number of the newest row. `next` is where to continue, or None at the end of the chain.
+    `rows` counts the checked rows, and `last` is the number of the newest row. `next` is where to continue, or None at
+    the end of the chain.
     """
 
     rows: int
@@ -211,16 +215,22 @@ class AuditWriter:
 
     async def chain_state(self, workspace: str) -> AuditChainState:
         """Read a chain's head and key ranges from the store, and cache them for `known_chain`."""
-        return await self._update_head(workspace, "read", EMPTY_HEAD, EMPTY_HEAD, 0)
+        return await self._update_head(workspace, "read", EMPTY_HEAD, EMPTY_HEAD, key_since=0)
 
     async def check_head(self, workspace: str) -> list[AuditFinding]:
-        """Return the findings at and after the head. After `accept`, they may no longer be detectable."""
+        """Compare the head with its row, verify the later rows, and return the problems found.
+
+        Call it before `accept`, which replaces the head and so can make these problems undetectable.
+        """
         head = await self.head(workspace) or EMPTY_HEAD
         end = await self.database.read(partial(read_newest, workspace=workspace))
+        # Start at the head. If rows were deleted from the end, the table stops before the head: start at its newest
+        # row instead, so that `verify` reports the missing ones.
         seq = min(head.seq, end.seq)
         row = await self._read_row(workspace, seq) if seq else None
-        after = AuditHead(seq, "", row.mac if row else head.mac, "")
-        return (await self.verify(workspace, after, HEAD_CHECK_ROWS_MAX, 0)).findings
+        # A starting point needs only the number and the mac that the next row follows.
+        after = AuditHead(seq, id="", mac=row.mac if row else head.mac, key="")
+        return (await self.verify(workspace, after, HEAD_CHECK_ROWS_MAX, timeout_ms=0)).findings
 
     async def accept(self, workspace: str) -> AuditHead:
         """Make the newest row the head despite any findings, clear the alarm, and return the new head."""
@@ -301,7 +311,7 @@ class AuditWriter:
         chain, end = await self._read_ends(workspace, timeout_ms)
         head = chain.head
         latest_head = await self.head(workspace)  # it may have moved since the end of the chain was read
-        following = await self.rows(workspace, after.seq, 1)  # those before it may have expired
+        following = await self.rows(workspace, after.seq, limit=1)  # those before it may have expired
         upto = min(end.seq, following[0].seq - 1 + limit) if following else end.seq
         verifier = AuditChainVerifier(self.keys, workspace, after=after, head=head, key_ranges=chain.key_ranges)
         await self._feed(verifier, workspace, after.seq, upto)
@@ -312,7 +322,7 @@ class AuditWriter:
         rows_after_head = end.seq - (latest_head.seq if latest_head else 0)
         if rows_after_head <= AHEAD_MAX:  # the verifier compared with an older head
             findings = [finding for finding in findings if finding.kind != "ahead"]
-        return AuditCheckResult(verifier.rows, findings, end.seq, head, None if whole else verifier.end)
+        return AuditCheckResult(verifier.row_count, findings, end.seq, head, None if whole else verifier.end)
 
     async def _read_ends(self, workspace: str, timeout_ms: int) -> tuple[AuditChainState, AuditHead]:
         """Return the store's chain state and the table's newest row, after waiting for the table to reach the head."""

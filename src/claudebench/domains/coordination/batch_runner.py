@@ -167,7 +167,7 @@ class BatchStore:
             digest,
             _pack(texts),
         )
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def take(
         self, origin: Origin, batch_id: str, token: str = "", failures: Sequence[ItemFailure] = ()
@@ -194,7 +194,7 @@ class BatchStore:
             Unauthorized: the batch belongs to the operator or to another user.
         """
         position = await self.connection.change(CANCEL, origin, batch_id, role)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def show(self, workspace: str, batch_id: str, after: int = -1) -> StoredBatch:
         """Return a batch with up to 1,000 failures of items after number `after`.
@@ -234,7 +234,7 @@ class BatchRunner:
 
     store: BatchStore
     server: str
-    given_ms: Callable[[], str]
+    given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
     tracer: Tracer = NO_TRACER
     members: Members | None = None
     dispatcher: Dispatcher = field(init=False)

@@ -80,7 +80,7 @@ class EtcdVotes:
                     state="open", value="", voters=len(voters), votes={}, missing=voters, untilMs=now_ms + deadline_ms
                 )
                 open_events = [("vote.opened", decision, VoteOpened(decision, len(voters)))]
-            vote, expiry_events, _ = _expire(decision, stored, 0, now_ms)
+            vote, expiry_events, _ = _expire(decision, stored, _revision=0, now_ms=now_ms)
             vote, cast_events, is_counted = _cast(decision, voter, value, vote)
             return vote, [*open_events, *expiry_events, *cast_events], (is_counted, _tally(vote))
 

@@ -73,8 +73,8 @@ class StoredState(NamedTuple):
 def decode_state(now_ms: int, version: int, document: bytes, siblings: int) -> StoredState:
     """Parse a stored key. `document` is plain JSON if the count `siblings` is 0, and else a list of site values."""
     if siblings:
-        return StoredState(version, b"", msgspec.json.decode(document, type=list[SiteValue]), now_ms)
-    return StoredState(version, document, [], now_ms)
+        return StoredState(version, data=b"", values=msgspec.json.decode(document, type=list[SiteValue]), now_ms=now_ms)
+    return StoredState(version, document, values=[], now_ms=now_ms)
 
 
 class SharedState(Protocol):
@@ -263,7 +263,7 @@ async def sync(request: StateSync, context: Context, state: SharedState) -> Stat
     """Write a value that all instances share, if its version is still the expected one."""
     _check(request)
     if request.data is UNSET:  # only merge the existing siblings
-        return await combine_values(state, context, request.key, None, request.merge)
+        return await combine_values(state, context, request.key, new=None, strategy=request.merge)
     if request.site and request.clock:  # a value copied from another site
         value = SiteValue(request.data, request.site, request.clock, request.written_ms)
         return await combine_values(state, context, request.key, value, request.merge)

@@ -55,8 +55,8 @@ class ServerProbes:
 
     servers: Servers
     store: GossipStore
-    given_ms: Callable[[], str] = str
-    others: dict[str, ProbedServer] = field(default_factory=dict)
+    given_ms: Callable[[], str] = str  # replaces the store's clock in tests; returns '' in production
+    others: dict[str, ProbedServer] = field(default_factory=dict)  # by server name
     partition: Partition = NO_PARTITION
     read_at_s: float = field(default_factory=monotonic)  # when the last successful `_report` began
     _left_in_round: list[str] = field(default_factory=list)  # names of the servers still to be probed

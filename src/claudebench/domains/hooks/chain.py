@@ -98,6 +98,7 @@ class ChainLink(msgspec.Struct, kw_only=True):
     enabled: bool = True
     rechecks_rewrites: bool = False
     needs_rules: bool = False  # `decide` takes the call and the rules in force for it
+    # How often the link gave no decision, by cause.
     failures: dict[str, int] = msgspec.field(default_factory=lambda: {FAILED: 0, TIMED_OUT: 0, BUSY: 0})
 
     @classmethod
@@ -155,7 +156,7 @@ class _ChainState(msgspec.Struct):
     strictest: Decision = ALLOW
     rewrite: Decision | None = None
     warnings: list[str] = msgspec.field(default_factory=list)
-    effects: SharedEffects | None = None
+    effects: SharedEffects | None = None  # what the call does to files, as the guard found
 
 
 class HookChain:
@@ -167,27 +168,27 @@ class HookChain:
         self.decisions = Counter(allow=0, deny=0, ask=0, rewrite=0)  # counts the decisions sent to agents
         self._on_error = on_error
         self._warned_s: OrderedDict[int, float] = OrderedDict()  # by the hash of agent and warning
-        self._all: list[ChainLink] = []
-        self._enabled: tuple[ChainLink, ...] = ()
+        self._links: list[ChainLink] = []
+        self._enabled_links: tuple[ChainLink, ...] = ()
         for link in links:
             self.add(link)
 
     @property
     def links(self) -> tuple[ChainLink, ...]:
         """All links in order, including disabled ones."""
-        return tuple(self._all)
+        return tuple(self._links)
 
     def add(self, link: ChainLink) -> None:
         """Add a link. Raises ValueError if its name is taken or the chain is full."""
-        if any(other.name == link.name for other in self._all):
+        if any(other.name == link.name for other in self._links):
             raise ValueError(f"a hook named {link.name!r} already exists")
-        if len(self._all) >= LINKS_MAX:
+        if len(self._links) >= LINKS_MAX:
             raise ValueError(f"the chain has {LINKS_MAX} hooks, which is the limit")
-        self._all.append(link)
+        self._links.append(link)
         self._sort()
 
     def remove(self, name: str) -> None:
-        self._all.remove(self._find(name))
+        self._links.remove(self._find(name))
         self._sort()
 
     def enable(self, name: str, *, enabled: bool = True) -> None:
@@ -196,21 +197,21 @@ class HookChain:
         self._sort()
 
     def _find(self, name: str) -> ChainLink:
-        for link in self._all:
+        for link in self._links:
             if link.name == name:
                 return link
-        near = nearest(name, [link.name for link in self._all])
+        near = nearest(name, [link.name for link in self._links])
         raise ValueError(f"there is no hook named {name!r}" + (f"; did you mean {near!r}?" if near else ""))
 
     def _sort(self) -> None:
         """Order the links by priority, and rebuild the tuple of enabled links that new calls use."""
-        self._all.sort(key=lambda link: link.priority)
-        self._enabled = tuple(link for link in self._all if link.enabled)
+        self._links.sort(key=lambda link: link.priority)
+        self._enabled_links = tuple(link for link in self._links if link.enabled)
 
     async def decide(self, call: ToolCall, rules: RuleSet | None = None) -> Decision:
         """Run all enabled links and return the strictest decision."""
         state = _ChainState(call, rules)
-        links = self._enabled
+        links = self._enabled_links
         if rules is not None and rules.hooks_off:
             links = tuple(link for link in links if link.name not in rules.hooks_off)
         for index, link in enumerate(links):

@@ -31,8 +31,8 @@ class HookSettingsChecker:
     """Finds settings that would remove the hooks of a session."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._permit = data_dir / REMOVAL_PERMIT
-        self._check = ThreadedFunction(self._find_problem, "config")
+        self._permit_file = data_dir / REMOVAL_PERMIT  # written by `permit_hook_removal`
+        self._threaded_check = ThreadedFunction(self._find_problem, "config")
 
     async def find_problem(self, files: list[str], server: str, cwd: str | None) -> str | None:
         """Return why the settings in force would remove the hooks, or None.
@@ -44,7 +44,7 @@ class HookSettingsChecker:
         """
         try:
             async with asyncio.timeout(CHECK_TIMEOUT_S):
-                problem: str | None = await self._check.call(files, server, cwd)
+                problem: str | None = await self._threaded_check.call(files, server, cwd)
                 return problem
         except (TimeoutError, ThreadsBusy):
             return "the settings files cannot be read"
@@ -58,6 +58,6 @@ class HookSettingsChecker:
     def _is_permitted(self) -> bool:
         """Return whether `permit_hook_removal` was called within the last `PERMIT_S` seconds."""
         try:
-            return abs(time.time() - self._permit.lstat().st_mtime) < PERMIT_S
+            return abs(time.time() - self._permit_file.lstat().st_mtime) < PERMIT_S
         except OSError:
             return False

@@ -283,7 +283,9 @@ async def permission_request(
     for waiting in snapshots.list_open(context.workspace, name_author(request, context)):
         waiting.has_dialog = True
     in_script = request.is_headless and not request.worker_task
-    asking = questions.answer_dialog(_tool_call(request, None, context), dialog, context, in_script=in_script)
+    asking = questions.answer_dialog(
+        _tool_call(request, root=None, context=context), dialog, context, in_script=in_script
+    )
     answer = await halts.interrupt(context.workspace, context.identity.member, asking)
     if halted := await deny_halted(request, context, halts):
         answer = requests.PermissionAnswer("deny", halted.reason or "")

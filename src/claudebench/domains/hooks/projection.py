@@ -90,7 +90,7 @@ class DecisionProjection:
 
     async def read_chunk(self, workspace: str, start: str) -> ProjectionChunk:  # noqa: ARG002
         """Return an empty final chunk, because the store has no decisions from which to rebuild the table."""
-        return ProjectionChunk(START, {}, first="", next=None)
+        return ProjectionChunk(START, rows={}, first="", next=None)
 
     def write_chunk(self, connection: Connection, workspace: str, chunk: ProjectionChunk) -> None: ...
 

@@ -100,7 +100,9 @@ class CallQuestions:
         covers the session's later use of the same file (see `recall`).
         """
         try:
-            answer = await self._wait_for_answer(DecidedCall("", decision), _rewritten(call, decision), dialog, context)
+            answer = await self._wait_for_answer(
+                DecidedCall(tool_use_id="", decision=decision), _rewritten(call, decision), dialog, context
+            )
         except ClaudeBenchError:
             return decision
         if answer.state == "allowed":

@@ -53,7 +53,7 @@ class CallSaving:
     request: PreTool
     start: CallStart
     snapshots: Snapshots
-    is_local: bool
+    is_local: bool  # the agent runs on the server's machine, so its files can be saved
     effects: SharedEffects
     snapshot: CallSnapshot = ELSEWHERE
     began_s: float = field(default_factory=monotonic)

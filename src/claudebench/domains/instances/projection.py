@@ -119,7 +119,7 @@ class InstanceProjection:
 
     async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
         """Delete the instances that had ended by the position `upto`, unless the store still has them."""
-        stored = list((await self.read_chunk(workspace, "")).rows)
+        stored = list((await self.read_chunk(workspace, start="")).rows)
         has_ended = INSTANCES.c.state != "ACTIVE", INSTANCES.c.ms <= upto[0], INSTANCES.c.id.not_in(stored)
         statement = delete(INSTANCES).where(INSTANCES.c.workspace == workspace, *has_ended)
         await database.write(lambda connection: connection.execute(statement).rowcount)

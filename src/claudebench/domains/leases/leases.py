@@ -186,12 +186,14 @@ class PathLeases:
             async with self._store.connection.at(context.workspace).timeout_when_away(TAKE_WITHIN_S):
                 change = await self._take(request, context)
         except Stale as error:  # another server has ended the session
-            return Change("", LeaseAnswer(error.message, [], []))
+            return Change(position="", result=LeaseAnswer(error.message, warnings=[], others=[]))
         except (TimeoutError, ThreadsBusy, ClaudeBenchError):
             answered_s, others = self._last_seen_others.get(session, (0.0, []))
             if others and monotonic() - answered_s < ACTIVE_S:
-                return Change("", LeaseAnswer(conflicts.describe_unchecked(others), [], others))
-            return Change("", LeaseAnswer("", [NOT_CHECKED], []))
+                return Change(
+                    position="", result=LeaseAnswer(conflicts.describe_unchecked(others), warnings=[], others=others)
+                )
+            return Change(position="", result=LeaseAnswer(denial="", warnings=[NOT_CHECKED], others=[]))
         _remember(self._last_seen_others, session, (monotonic(), change.result.others))
         if request.discarded and not change.result.denial:
             try:
@@ -240,7 +242,7 @@ class PathLeases:
         Other workspaces are remembered, so that `report_turn` can release the leases there.
         """
         position = ""
-        answer = LeaseAnswer("", [], [])
+        answer = LeaseAnswer(denial="", warnings=[], others=[])
         cwd, parts = await self._split_by_workspace(request, context)
         for workspace, part in parts.items():
             is_own = workspace == context.workspace
@@ -335,14 +337,14 @@ class PathLeases:
             denial = conflicts.describe_denial(taken.denied, session, times, is_named=first.location in part.files)
             if taken.deadlock and first.location in part.files:
                 denial = conflicts.describe_deadlock(taken.deadlock, session.partition(".")[0], first)
-            return Change(change.position, LeaseAnswer(denial, [], taken.others))
+            return Change(change.position, LeaseAnswer(denial, warnings=[], others=taken.others))
         others = dict.fromkeys(taken.others)
         if request.directories:  # agents that work elsewhere can also have leased files in these checkouts
             for _, checkout in places:
                 leased = await self._store.find_below(origin, checkout, SHOWN_MAX)
                 holders = {_name_for_reader(holder, workspace, context.workspace) for _, holder in leased}
                 others |= dict.fromkeys(sorted(holders))
-        return Change(change.position, LeaseAnswer("", _describe_warnings(taken), [*others]))
+        return Change(change.position, LeaseAnswer(denial="", warnings=_describe_warnings(taken), others=[*others]))
 
     async def _forget_ended(self, origin: Origin, taken: TakenLeases) -> bool:
         """Release the files of sessions that have ended in another workspace, and return whether there were any."""
@@ -465,7 +467,7 @@ async def release(
     """Let other sessions change a file, although its holder has not finished. A member releases only their own."""
     matching = await leases.find(request.path, model.LISTED_MAX, context)
     if not matching:  # the path can be one of another machine
-        listed = await leases.find(None, model.LISTED_MAX, context)
+        listed = await leases.find(path=None, limit=model.LISTED_MAX, context=context)
         matching = [lease for lease in listed if lease.held.location.path == request.path]
     allowed = [lease for lease in matching if context.identity.may_change(member_of(lease.held.holder))]
     if matching and not allowed:
@@ -501,7 +503,7 @@ async def report_turn(request: model.ReportTurn, context: Context, leases: PathL
     A session without a task loses its files when its turn, its subagents and its background commands have ended.
     """
     if not context.metadata.instance_id:
-        return model.TurnAdvice("")
+        return model.TurnAdvice(advice="")
     return model.TurnAdvice(context.record_change(await leases.report_turn(request, context)))
 
 

@@ -82,7 +82,7 @@ class LeaseStore:
     """The path leases of all workspaces."""
 
     connection: Connection
-    given_ms: Callable[[], str]
+    given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
 
     async def take(
         self,
@@ -108,8 +108,8 @@ class LeaseStore:
         position, *taken = await self.connection.change(
             TAKE, origin, _encode(keys), min(len(files), LEASED_MAX), *workplace, _encode(list(watched)), int(waits)
         )
-        if not taken:
-            return Change("", TakenLeases(0, [], [], []))
+        if not taken:  # the session is not registered
+            return Change(position="", result=TakenLeases(unleased=0, others=[], denied=[], elsewhere=[]))
         unleased, others, denied, elsewhere, *deadlock = taken
         names = list(dict.fromkeys(map(bytes.decode, others)))
         leases = TakenLeases(
@@ -153,7 +153,7 @@ class LeaseStore:
     async def report_change(self, origin: Origin, file: FileLocation) -> Change[None]:
         """Report to the session of the actor that somebody else has changed a file, if it has leased the file."""
         (position,) = await self.connection.change(CHANGED, origin, file.key)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def release(self, origin: Origin, held: Iterable[HeldFile], reason: str = "released") -> Change[int]:
         """End leases, and return how many had not ended before."""

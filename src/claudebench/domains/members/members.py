@@ -145,7 +145,7 @@ async def remove(request: MemberRequest, context: Context, members: Members) -> 
     """Remove a member. Their tokens and browser sessions stop working, and their tasks stay."""
     member = await members.find(request.name)
     unconfirmed = await members.change("remove", member, _describe_change("member.removed", member, context))
-    return ChangedMember(_describe(member), "", member.url, unconfirmed)
+    return ChangedMember(_describe(member), token="", url=member.url, unconfirmed=unconfirmed)
 
 
 @handler("member.list", changes=False, right="read")

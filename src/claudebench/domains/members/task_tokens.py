@@ -39,10 +39,10 @@ class TaskToken(msgspec.Struct):
 class TaskTokens:
     """Issues and verifies task tokens.
 
-    `key` returns a member's signing key, which changes with the member's token and the server's token.
+    `signing_key_of` returns a member's signing key, which changes with the member's token and the server's token.
     """
 
-    key: Callable[[str], bytes]
+    signing_key_of: Callable[[str], bytes]
 
     def issue(self, identity: Identity) -> str:
         """Return the token `cbt_MEMBER_CONTENT_SIGNATURE`, whose content is the identity as Base64 JSON."""
@@ -58,7 +58,7 @@ class TaskTokens:
         return msgspec.json.decode(urlsafe_b64decode(content + "=="), type=Identity)
 
     def _sign(self, member: str, content: str) -> str:
-        return hmac.digest(self.key(member), f"task {content}".encode(), "sha256").hex()
+        return hmac.digest(self.signing_key_of(member), f"task {content}".encode(), "sha256").hex()
 
 
 @handler("task.create_token", right="work", changes=False)
@@ -66,7 +66,13 @@ async def create_token(request: CreateTaskToken, context: Context, tokens: TaskT
     """Return a token that can only read one task and report on it, as long as this attempt lasts."""
     caller = context.identity
     limited = Identity(
-        "agent", caller.member, caller.machine, "", (context.workspace,), task=request.id, epoch=request.epoch
+        "agent",
+        caller.member,
+        caller.machine,
+        address="",
+        workspaces=(context.workspace,),
+        task=request.id,
+        epoch=request.epoch,
     )
     return TaskToken(tokens.issue(limited))
 

@@ -61,7 +61,7 @@ class LimitOverrides:
     service: ResilienceService
     read_at_s: float = field(default_factory=monotonic)  # when the last successful poll began
     _version: str = ""  # of the applied limits; the store changes it whenever a limit is set
-    _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _read_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def set(self, workspace: str, command: str, rate: str, burst: int = 0, *, shared: bool = False) -> None:
         """Replace the rate limits of a command in a workspace. `rate` is a text such as `100/m`, or `off` or `default`.
@@ -79,7 +79,7 @@ class LimitOverrides:
         """Read the limits from the store if they have changed, and apply them. Do nothing with `--limits off`."""
         if not self.service.has_limits:
             return
-        async with self._reading:  # an earlier reply must not be applied after a later one
+        async with self._read_lock:  # an earlier reply must not be applied after a later one
             version, stored = await self.connection.run(READ, NO_WORKSPACE, self._version)
             if version.decode() != self._version:
                 self._apply(stored)

@@ -115,11 +115,11 @@ class StoredSchedule:
     next_ms: int | None
     last_status: str
     spec: ScheduleSpec
-    version: str
+    version: str  # the log position of its creation or replacement; scripts refuse an outdated one
     created_ms: int
     created_by: str
     last: int
-    problem: str
+    problem: str  # why the run that is due cannot start, or ''
 
     @cached_property
     def timing(self) -> Timing:

@@ -181,26 +181,26 @@ class ScheduleStore:
         payload = _encode({"name": name, **_times(spec), "nextMs": next_ms})
         arguments = (name, _encode(spec), task, payload, next_ms, read_ms, int(replace))
         (position,) = await self.connection.change(CREATE, origin, *arguments)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def delete(self, origin: Origin, name: str) -> Change[None]:
         (position,) = await self.connection.change(DELETE, origin, name)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def pause(self, origin: Origin, schedule: StoredSchedule, read_ms: int) -> Change[None]:
         (position,) = await self.connection.change(PAUSE, origin, schedule.name, schedule.version, PAUSED, read_ms)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def resume(self, origin: Origin, schedule: StoredSchedule, read_ms: int) -> Change[None]:
         """Continue with the first run after `read_ms`."""
         next_ms = schedule.timing.next_after(read_ms)
         (position,) = await self.connection.change(PAUSE, origin, schedule.name, schedule.version, next_ms, read_ms)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def trigger(self, origin: Origin, record: ScheduleRecord) -> Change[str]:
         """Create a task now and return its id."""
         schedule = record.schedule
-        task = self._task_arguments(record, {})
+        task = self._task_arguments(record, occurrence={})
         position, task_number = await self.connection.change(
             TRIGGER, origin, schedule.name, schedule.version, schedule.spec.overlap, *task
         )

@@ -168,7 +168,7 @@ class ActivityWriter:
         self._on_gone = on_gone
         self._unsent: dict[Session, deque[ObservedHook]] = {}  # a session in here has a write scheduled
         self.running = RunningCalls()
-        self._writing: set[asyncio.Task[None]] = set()  # protects running writes from garbage collection
+        self._write_tasks: set[asyncio.Task[None]] = set()  # protects running writes from garbage collection
 
     def add(self, session: Session, hook: ObservedHook) -> None:
         """Update the running calls, and queue the hook. The first queued hook of a session schedules a write."""
@@ -184,8 +184,8 @@ class ActivityWriter:
     def _begin_write(self, session: Session, begin_span: Callable[[], Span | NoSpan]) -> None:
         """Take a session's queued hooks, and store them in a background task."""
         task = asyncio.create_task(self._write(session, self._unsent.pop(session), begin_span))
-        self._writing.add(task)
-        task.add_done_callback(self._writing.discard)
+        self._write_tasks.add(task)
+        task.add_done_callback(self._write_tasks.discard)
 
     async def _write(
         self, session: Session, hooks: Sequence[ObservedHook], begin_span: Callable[[], Span | NoSpan]

@@ -69,7 +69,13 @@ class SessionRequest(NamedTuple):
     def without_instance(self) -> Session:
         """Return the session without an instance id, so that the request can be handled without a registration."""
         clues = self.clues
-        return Session(self.workspace, "", clues.session_id, clues.agent, clues.subagent_id)
+        return Session(
+            self.workspace,
+            instance_id="",
+            session_id=clues.session_id,
+            agent=clues.agent,
+            subagent_id=clues.subagent_id,
+        )
 
 
 class SessionRegistration:

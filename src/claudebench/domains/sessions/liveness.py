@@ -49,7 +49,7 @@ class KnownSessions:
         self._on_end = on_end
         self._by_id: dict[tuple[str, str], KnownSession] = {}  # session and subagent
         self._by_process: dict[Process, KnownSession] = {}  # the session that used a process last
-        self._by_call: dict[str, Session] = {}
+        self._by_call: dict[str, Session] = {}  # by tool use id
 
     def get(self, session_id: str, subagent_id: str) -> KnownSession | None:
         return self._by_id.get((session_id, subagent_id))

@@ -122,7 +122,7 @@ async def subagent_end(request: model.SubagentEnd, context: Context, sessions: S
     instance = request.instance_id or context.metadata.instance_id
     # A subagent's id is like `claude-1.2`; one beyond the limit uses its session's id, which must not end.
     if "." not in instance:
-        return model.EndedSession([])
+        return model.EndedSession(released=[])
     ended = await _end(instance, context, sessions, "subagent ended")
     await context.call("lease.report_turn", step="subagent_end")
     return ended
@@ -130,7 +130,7 @@ async def subagent_end(request: model.SubagentEnd, context: Context, sessions: S
 
 async def _end(instance: str, context: Context, sessions: SessionDirectory, reason: str) -> model.EndedSession:
     if not instance:
-        return model.EndedSession([])
+        return model.EndedSession(released=[])
     return model.EndedSession(context.record_change(await sessions.end(context.origin(instance), instance, reason)))
 
 

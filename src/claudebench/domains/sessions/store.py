@@ -111,7 +111,7 @@ class SessionStore:
     """The agent sessions of all workspaces."""
 
     connection: Connection
-    given_ms: Callable[[], str]
+    given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
 
     async def open(self, spec: SessionSpec, meta: bytes = b"", *, former_id: str = "", is_late: bool = False) -> str:
         """Return the instance of a session, which is registered if necessary, or '' if a late request has none.
@@ -240,5 +240,6 @@ class SessionStore:
 
     async def load_processes(self) -> list[tuple[Process, Session]]:
         """Return the sessions on this machine whose process was stored."""
+        # With an empty session id, value and delete flag, the script only reads.
         fields = await self.connection.run(PROCESSES, NO_WORKSPACE, host_id(), "", "", "")
         return [_decode_process(value) for value in fields[1::2]]

@@ -123,7 +123,7 @@ class TodoStore:
         (position,) = await self.connection.change(
             WRITE, origin, subject, _pack(items), int(is_change), _encode({"todos": todos})
         )
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def lists(self, workspace: str) -> list[SessionTodos]:
         """Return the lists that changed last, at most `LISTS_MAX`."""

@@ -61,7 +61,7 @@ async def session_start(
     """Return what a session did before its context was compacted, or before it was resumed."""
     instance = request.instance_id or context.metadata.instance_id
     if not instance:
-        return SessionContext("")
+        return SessionContext(context="")
     if request.cwd and context.caller.is_local and context.workspace != CHECK_WORKSPACE:
         snapshots.prepare(context.workspace, request.cwd)  # scan now, so that the first tool call need not wait
     worker_task = task_number(request.worker_task) if request.worker_task else None

@@ -75,7 +75,7 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin = context.origin(request.instance_id or "")
     known_state = "waiting" if request.is_waiting else "unknown"
-    latest = WakeState("over", "")
+    latest = WakeState("over", reason="")
     next_read_s = 0.0
 
     async def read() -> WakeState:
@@ -88,7 +88,14 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
             next_read_s = monotonic() + store.connection.idle.pause_s
         return latest
 
-    awaited = AwaitedState("", RELEASES, read, lambda wake: wake.state != known_state, lambda _: CHECK_EVERY_S, "work")
+    awaited = AwaitedState(
+        subject="",
+        types=RELEASES,
+        read=read,
+        is_final=lambda wake: wake.state != known_state,
+        changes_in_s=lambda _: CHECK_EVERY_S,
+        name="work",
+    )
     return await waits.wait(context, awaited, request.wait_ms / 1000)
 
 

@@ -155,16 +155,16 @@ class MetricsCollector:
     settings: Settings
     durability: str  # describes which changes a crash of the store can lose
     version: str
-    delivered: FeedStats  # counters of the events sent to WebSockets and event streams
+    feed_stats: FeedStats  # counters of the events sent to WebSockets and event streams
     sockets_open: Callable[[], Counter[str]] = Counter
     registry: HandlerRegistry | None = None
-    memory_bytes: int = 0
+    memory_bytes: int = 0  # the store's memory, not the server's
     memory_max_bytes: int = 0
     has_aof: bool = False
     is_aof_ok: bool = True
     eviction_problem: str = ""  # set if the store is configured to evict keys
     health_checks: dict[str, Callable[[], str]] = field(default_factory=dict)
-    backlog_problem: Callable[[Identity], str] = lambda _: ""
+    backlog_problem: Callable[[Identity], str] = lambda _: ""  # describes tasks that no instance can take
     workspaces_with_too_many_keys: set[str] = field(default_factory=set)  # idempotency keys
     _command_infos: list[model.CommandInfo] = field(default_factory=list)
 
@@ -248,7 +248,7 @@ class MetricsCollector:
 
     def sockets(self) -> model.SocketMetrics:
         connections = self.sockets_open()
-        feed = self.delivered
+        feed = self.feed_stats
         return model.SocketMetrics(
             connections["websocket"], connections["sse"], feed.deliveries, feed.lagged, feed.gaps, feed.pages
         )
@@ -311,7 +311,7 @@ async def measure_fleet(
     Raises:
         ClaudeBenchError: the store did not reply.
     """
-    replies = await servers.request(METRICS_TOPIC, b"", timeout_s, server)
+    replies = await servers.request(METRICS_TOPIC, data=b"", timeout_s=timeout_s, server=server)
     measured = {servers.name: local}
     missing = set(replies.missing) - {servers.name}
     for name, data in replies.received.items():

@@ -67,8 +67,8 @@ class OpenLoss(NamedTuple):
     at_ms: str
     certain: str  # "1" if changes were lost, "0" if they may have been
     start: str  # the log position after which changes are missing
-    end: str
-    number: str
+    end: str  # the log position at which the missing range ends
+    loss_count: str  # how many losses were merged into this one
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,14 +169,14 @@ class LostWork:
         numbers = select(cast(func.substr(events.subject, 3), BigInteger)).where(is_later, is_lost)
         query = select(TASKS.c.n, TASKS.c.text, TASKS.c.status).where(TASKS.c.workspace == workspace)
         survivors = {f"t-{row.n}": row for row in connection.execute(query.where(TASKS.c.n.in_(numbers)))}
-        self.members = {id_: decode_spec(change.doc).member for id_, change in changes.items() if change.doc}
+        self.member_by_task = {id_: decode_spec(change.doc).member for id_, change in changes.items() if change.doc}
         for id_, change in changes.items():
             before = _last_status(change)
             if id_ in survivors:
                 if before in ENDED or (id_, "task.reopened") in steps:
-                    self.tasks[id_] = LostTask(id_, survivors[id_].text, before, survivors[id_].status, "")
+                    self.tasks[id_] = LostTask(id_, survivors[id_].text, before, survivors[id_].status, problem="")
             elif request := _to_request(change):
-                self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"), "")
+                self.tasks[id_] = LostTask(id_, request.text, before, self.new_ids.get(id_, "lost"), problem="")
                 if (request.parent_id, "split") in steps:
                     self.tasks[id_].problem = f"it is a part of {request.parent_id}, whose split was lost, too"
                 elif before not in ENDED and id_ not in self.new_ids:
@@ -209,7 +209,9 @@ class LostWork:
             meta = TraceContext(causation_id=CAUSE + id_, role="operator").encode()
             idempotent_origin = replace(origin, meta=meta, idempotency=(CAUSE + id_, b"lost"))
             try:
-                created = await store.create(idempotent_origin, task_to_create(request, member=self.members[id_]))
+                created = await store.create(
+                    idempotent_origin, task_to_create(request, member=self.member_by_task[id_])
+                )
             except (NotFound, LimitReached, InvalidParams, Conflict) as error:
                 task.problem = error.message
             else:
@@ -266,7 +268,7 @@ async def review(  # noqa: PLR0917 - the services
 
     async def review_workspace(name: str, loss: OpenLoss) -> WorkspaceLoss:
         """Accept one workspace's loss, or else list its affected tasks and create them again if requested."""
-        result = WorkspaceLoss(name, loss.certain == "1", loss.start, [], "")
+        result = WorkspaceLoss(name, loss.certain == "1", loss.start, tasks=[], problem="")
         origin = replace(context.origin(), workspace=name, idempotency=None)
         if request.accept:
             await losses.store.run(ACCEPT, name, *origin.script_arguments, " ".join(loss), confirm=True)

@@ -370,9 +370,13 @@ def _compare_row(n: int, stored: dict[str, Any] | None, recorded: Any) -> Record
     """Return how a task differs between the store and the SQL record, if it does. Either side can be None."""
     if stored is None:
         is_expected = recorded["deleted"] or recorded["status"] in FINISHED
-        return None if is_expected else RecordDifference("task", f"t-{n}", None, {"status": recorded["status"]})
+        return (
+            None
+            if is_expected
+            else RecordDifference("task", f"t-{n}", store=None, record={"status": recorded["status"]})
+        )
     if recorded is None:
-        return RecordDifference("task", f"t-{n}", {"status": stored["status"]}, None)
+        return RecordDifference("task", f"t-{n}", {"status": stored["status"]}, record=None)
     ignored = frozenset() if stored["status"] in FINISHED else IGNORED_COLUMNS
     names = [name for name in stored if name not in ignored and not _is_equal(name, stored[name], recorded[name])]
     if not names:

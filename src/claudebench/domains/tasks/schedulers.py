@@ -50,7 +50,7 @@ class Reservations:
     connection: Connection
     leadership: Leadership
     waiting: WaitingClaims
-    given_ms: Callable[[], str] = str
+    given_ms: Callable[[], str] = str  # replaces the store's clock in tests; returns '' in production
 
     def listen(self, workspace: str, listener: Callable[[str], object] | None) -> None:
         """Call `listener` with each message about ready tasks and idle workers, until this is called with None."""
@@ -128,7 +128,7 @@ class CentralizedScheduler:
 
     async def verify(self) -> None:
         """Try to lead the workspace and to reserve tasks."""
-        await self._reservations.place(self._workspace, ())
+        await self._reservations.place(self._workspace, asking=())
 
     async def drain(self) -> None:
         """Return the reserved tasks to their queues. Workers pull them from then on."""
@@ -136,7 +136,7 @@ class CentralizedScheduler:
         await self._reservations.withdraw(self._workspace)
 
     async def stop(self) -> None:
-        self._reservations.listen(self._workspace, None)
+        self._reservations.listen(self._workspace, listener=None)
         if self._task:
             self._task.cancel()
             await asyncio.wait((self._task,))
@@ -194,7 +194,7 @@ class Schedulers:
     components: ComponentStore
     process: str
     resume_switchover: Callable[[str, str], Awaitable[object]] | None = None
-    running: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+    running: dict[str, asyncio.Task[None]] = field(default_factory=dict)  # by workspace
     _is_stopping: bool = False
 
     def update(self, workspace: str, *, is_needed: bool) -> None:

@@ -52,8 +52,8 @@ class StalledQueues:
     """Reports each stalled queue once an hour, from whichever server notices it first."""
 
     connection: Connection
-    given_ms: Callable[[], str] = str
-    _checked: dict[str, tuple[float, int]] = field(default_factory=dict)  # workspace -> last check, stalled tasks
+    given_ms: Callable[[], str] = str  # replaces the store's clock in tests; returns '' in production
+    _last_checks: dict[str, tuple[float, int]] = field(default_factory=dict)  # workspace -> time, stalled tasks
 
     async def check(self, workspace: str, waiting_ms: int) -> int:
         """Return the number of tasks in stalled queues. The oldest ready task has waited for `waiting_ms`.
@@ -61,12 +61,12 @@ class StalledQueues:
         It calls the store only if a task has waited for a minute, and then at most every 30 seconds.
         """
         if waiting_ms < STALLED_MS:
-            self._checked.pop(workspace, None)
+            self._last_checks.pop(workspace, None)
             return 0
-        checked_s, stalled = self._checked.get(workspace, (-CHECK_EVERY_S, 0))
+        checked_s, stalled = self._last_checks.get(workspace, (-CHECK_EVERY_S, 0))
         if monotonic() >= checked_s + CHECK_EVERY_S:
             stalled = await self.find(workspace)
-            self._checked[workspace] = monotonic(), stalled
+            self._last_checks[workspace] = monotonic(), stalled
         return stalled
 
     async def find(self, workspace: str) -> int:

@@ -118,7 +118,7 @@ class TaskChanges(msgspec.Struct, omit_defaults=True):
     """The argument of update.lua. Texts and the values of `metadata` are JSON; `changed` has members of the event."""
 
     changed: str
-    is_person: bool
+    is_person: bool  # the caller is a user, who may reopen a dead letter
     status: str | None = None
     priority: int | None = None
     text: str | None = None
@@ -176,11 +176,11 @@ class TaskStore:
         position, deadline_ms = reply[:2]  # then seven values for each task
         rows = (reply[start : start + 7] for start in range(2, len(reply), 7))
         tasks = [
-            read_task(n, StoredTask(doc, row, None, None, text, metadata, *details))
+            read_task(n, StoredTask(doc, row, None, None, text, metadata, *details))  # no result or error yet
             for n, row, doc, text, metadata, *details in rows
         ]
         if not tasks:
-            return Change("", model.TaskClaimResult(claimed=False, tasks=[]))
+            return Change("", model.TaskClaimResult(claimed=False, tasks=[]))  # no event, so no log position
         result = model.TaskClaimResult(
             claimed=True, tasks=tasks, deadline=iso(deadline_ms), task_id=tasks[0].id, task=tasks[0]
         )

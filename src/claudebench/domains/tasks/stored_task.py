@@ -47,7 +47,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     retry_delay_max_ms: int = 0
     parent: int = 0  # a task number
     labels: list[str] = []
-    is_counted: bool = False  # see `core/ledger/task.lua`
+    is_counted: bool = False  # included in the count of unfinished tasks with its type and roles
     placed_ms: int = 0  # when the scheduler reserved the task for a worker that has not started it
     split_epoch: int = 0  # the epoch in which its holder split the task
     is_asking: bool = False  # the task waits for an answer, and its `result` is the question

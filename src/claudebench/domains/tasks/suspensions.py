@@ -41,7 +41,9 @@ async def answer(request: model.TaskAnswerRequest, context: Context, tasks: Task
     """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
     if request.text:
         request.text = masked(request.text)
-    return context.record_change(await tasks.answer(context.origin(), request, context.identity.name_author("")))
+    return context.record_change(
+        await tasks.answer(context.origin(), request, context.identity.name_author(instance=""))
+    )
 
 
 @handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)

@@ -60,7 +60,7 @@ class WaitingClaim:
     group: RoleGroup
     woken: asyncio.Future[None]
     required: str | None = None  # the roles of the task for which the claim was woken, until it tries
-    is_over: bool = False
+    is_over: bool = False  # the claim must stop waiting
     is_replaced: bool = False  # the instance has sent a newer claim
 
     def wake(self) -> None:
@@ -164,7 +164,7 @@ class WaitingClaims:
         self._tasks = tasks
         self._pubsub = pubsub
         self._given_ms = given_ms
-        self._numbers = count()
+        self._arrival_numbers = count()
         self._queues: dict[str, ClaimQueue] = {}
         self._is_stopping = False
 
@@ -193,7 +193,8 @@ class WaitingClaims:
             message = "too many claims wait for a task; use fewer workers, or claim without waitMs"
             raise LimitReached(message, reason="waiting", limit=CLAIMS_MAX)
         woken = asyncio.get_running_loop().create_future()
-        claim = WaitingClaim(next(self._numbers), instance, queue.group(""), woken)  # `_update` sets its real group
+        # The instance's roles are not known yet: `_update` sets the claim's real group.
+        claim = WaitingClaim(next(self._arrival_numbers), instance, queue.group(roles=""), woken)
         queue.claims[instance] = claim
         claim.is_over = self._is_stopping
         try:
@@ -262,7 +263,7 @@ class WaitingClaims:
                 f"{claim.instance} has sent another waiting claim; use a different instance id for each process",
                 reason="replaced",
             )
-        return Change("", TaskClaimResult(claimed=False, tasks=[]))
+        return Change(position="", result=TaskClaimResult(claimed=False, tasks=[]))
 
     async def _update(self, queue: ClaimQueue, claim: WaitingClaim) -> bool:
         """Update the roles of an instance, and return whether it has reached its capacity.

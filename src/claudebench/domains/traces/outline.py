@@ -84,7 +84,7 @@ def outline(trace: TraceTree) -> list[TraceRow]:
     for step in steps.values():
         children[step.parent if step.parent in steps else ""].append(step)
     rows = []
-    stack = _group(0, children[""])
+    stack = _group(depth=0, steps=children[""])
     while stack:
         row = stack.pop()
         rows.append(row)

@@ -210,7 +210,7 @@ async def find_events_about(log: EventLog, workspace: str, about: str, reads: in
     """Return the newest events that name a task, a tool call, an agent or a session, or the one at a position."""
     if re.match(POSITION_PATTERN, about):
         milliseconds, sequence = parse_position(about)
-        page = await log.search(workspace, EventSearch(before=f"{milliseconds}-{sequence + 1}"), 1)
+        page = await log.search(workspace, EventSearch(before=f"{milliseconds}-{sequence + 1}"), limit=1)
         return [event for event in page.events if event.id == about]
     whole_word = re.compile(rf"(?<![\w-]){re.escape(about)}(?![\w-])")
     return [

@@ -29,7 +29,7 @@ def _services(server: Services) -> Iterable[object]:
     snapshots = Snapshots(
         settings.data_dir.resolve() / "undo", limits, is_on=settings.undo == "on", wait_s=settings.timeouts.snapshot_s
     )
-    events = undo.UndoEvents(server.connection, snapshots, server.given_ms, {})
+    events = undo.UndoEvents(server.connection, snapshots, server.given_ms, list_cache={})
     snapshots.on_end = events.record_call
     return snapshots, events
 

@@ -111,13 +111,14 @@ EVENTS = (
 class UndoEvents:
     """Records saved calls and undos as events in the store, and notifies the affected agents.
 
-    `lists` is the dashboard's cache of `undo.list`: (workspace, target) -> (calls, time read). Every change clears it.
+    `list_cache` is the dashboard's cache of `undo.list`: (workspace, target) -> (calls, time read). Every change
+    clears it.
     """
 
     connection: Connection
     snapshots: Snapshots
-    given_ms: Callable[[], str]
-    lists: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
+    given_ms: Callable[[], str]  # replaces the store's clock in tests; returns '' in production
+    list_cache: dict[tuple[str, str], asyncio.Task[tuple[list[model.SavedCall] | None, int]]]
 
     async def record_call(self, start: model.CallStart, ending: Awaitable[model.EndedCall | None]) -> None:
         """Wait for a call's final scan. If it changed something, store its task, emit an event and report any loss."""
@@ -129,7 +130,7 @@ class UndoEvents:
             return
         if task_number:
             await self.snapshots.request("set_task", ended.id, f"t-{task_number}")
-        self.lists.clear()
+        self.list_cache.clear()
         origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
         text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` restores it."
         loss = _encode((ended.id, start.agent, start.summary, ended.loss)) if ended.loss else ""
@@ -138,7 +139,7 @@ class UndoEvents:
 
     async def record_undo(self, origin: Origin, request: ApplyUndo, plan: model.UndoPlan) -> None:
         """Emit an undo's event, clear its calls' loss reports, and notify the affected agents."""
-        self.lists.clear()
+        self.list_cache.clear()
         # Undoing only some files of an agent or a task may leave the losses of its other calls in place.
         is_single_call = plan.calls == [request.target]
         settled = ""
@@ -157,6 +158,7 @@ class UndoEvents:
 
     async def dismiss(self, origin: Origin, call: str) -> str:
         """Clear a call's loss report without undoing the call, and return the event's position."""
+        # Without an undo id, payload and message, the script only dismisses the loss.
         position, *_ = await self.connection.change(UNDONE, origin, "", "", "", call)
         return str(position.decode())
 
@@ -165,7 +167,7 @@ class UndoEvents:
 async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots) -> model.SavedCalls:
     """List the latest tool calls that have changed a checkout. Needs the operator token."""
     if not snapshots.folder.exists():
-        return model.SavedCalls([])
+        return model.SavedCalls(calls=[])
     await snapshots.finish_ends()  # wait until the calls that have just ended are recorded
     workspace = "" if request.all_workspaces else context.workspace
     return cast("model.SavedCalls", await snapshots.request("list_calls", workspace, request.target, request.limit))
@@ -213,7 +215,7 @@ async def forget(request: ForgetFile, snapshots: Snapshots) -> model.ForgottenFi
     """Erase all saved versions of a file or directory, and stop saving it. Needs the operator token."""
     if request.save_again:
         await snapshots.request("save_again", request.path)
-        return model.ForgottenFiles(0, 0)
+        return model.ForgottenFiles(files=0, versions=0)
     return cast("model.ForgottenFiles", await snapshots.request("forget", request.path))
 
 

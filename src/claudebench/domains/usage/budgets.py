@@ -158,14 +158,16 @@ async def check(
     # Flags in the state hash ensure one event per limit, and one warning per limit and agent.
     for state_key, use in uses.items():
         if use.used >= use.limit:
-            was_reported = await _get_and_set(halts, state_key, f"reached {use.limit}", 1)
+            was_reported = await _get_and_set(halts, state_key, f"reached {use.limit}", value=1)
             if not was_reported:
                 await _emit_event(halts, context, "budget.reached", BudgetLimit(use.id, use.amount, use.member))
             if WRAP_UP_TOOLS.fullmatch(request.tool):
                 return BudgetCheck()
             return BudgetCheck(reached=use)
         if request.tool and use.used >= WARN_AT * use.limit:
-            was_warned = await _get_and_set(halts, state_key, f"warned {use.limit} {context.workspace} {instance}", 1)
+            was_warned = await _get_and_set(
+                halts, state_key, f"warned {use.limit} {context.workspace} {instance}", value=1
+            )
             if not was_warned:
                 warnings.append(f"Note that {use.notice}. {ADVICE}")
     return BudgetCheck(warnings=warnings)

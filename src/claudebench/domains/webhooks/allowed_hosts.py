@@ -260,7 +260,7 @@ def check_address(target: WebhookTarget, address: IPAddress, allowed: AllowedHos
 class Resolver:
     """Resolves host names, each in its own daemon thread, so that a slow DNS server blocks no other lookup."""
 
-    pending: dict[str, asyncio.Future[list[str]]] = field(default_factory=dict)
+    pending: dict[str, asyncio.Future[list[str]]] = field(default_factory=dict)  # running lookups, by host
 
     async def __call__(self, host: str) -> list[str]:
         """Return the addresses of a host. Simultaneous calls for one host share a lookup.

@@ -44,7 +44,7 @@ NAMED_ONLY = frozenset({"task.output", "task.progressed"})  # frequent events, w
 GONE = 410
 TOO_MANY_REQUESTS = 429
 SERVICE_UNAVAILABLE = 503
-_EMPTY = WebhookSnapshot("", {})
+_EMPTY = WebhookSnapshot(version="", webhooks={})
 _log_disabled = ThrottledLog.to_log("warning")
 
 
@@ -60,8 +60,8 @@ class WebhookSubscriptions:
     sender: WebhookSender
     workspaces: Workspaces
     stats: SubscriptionStats = field(default_factory=SubscriptionStats)
-    _snapshots: dict[str, WebhookSnapshot] = field(default_factory=dict)
-    _refresh_at_s: dict[str, float] = field(default_factory=dict)
+    _snapshots: dict[str, WebhookSnapshot] = field(default_factory=dict)  # each workspace's webhooks, as last read
+    _refresh_at_s: dict[str, float] = field(default_factory=dict)  # by workspace: monotonic time of the next read
     _subscriptions: dict[str, dict[str, Subscription]] = field(default_factory=dict)  # by workspace and webhook id
     # The time of the newest question that a notice has covered, by the webhook's nonce. The store can be ahead.
     _covered_ms: dict[str, int] = field(default_factory=dict)

@@ -127,7 +127,7 @@ class WebhookStore:
 
     async def remove(self, origin: Origin, id_: str) -> Change[None]:
         (position,) = await self.connection.change(REMOVE, origin, id_)
-        return Change(position.decode(), None)
+        return Change(position.decode(), result=None)
 
     async def rotate(self, origin: Origin, id_: str, secret: str, keep_ms: int) -> Change[int]:
         """Replace the secret; return the time in milliseconds until which the former one is valid."""

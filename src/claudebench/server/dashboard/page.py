@@ -184,7 +184,7 @@ async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> Sa
 
     if not page.may("undo.list"):
         return None
-    cache = page.app.services[UndoEvents].lists
+    cache = page.app.services[UndoEvents].list_cache
     if (workspace, target) not in cache:
         cache[workspace, target] = asyncio.create_task(read())
     reading = cache[workspace, target]
