@@ -172,7 +172,7 @@ async def _connect(options: argparse.Namespace, factory: Callable[[], LoadConnec
 async def _check_counts(options: argparse.Namespace, encoder: RequestEncoder, stats: LoadStats) -> str:
     """Compare the server's task counts with ours. Return an error message, or '' if they agree."""
     try:
-        await _run(options, [lambda: HttpLoadConnection(check_counts(ScenarioSession(encoder, stats, 0)))])
+        await _run(options, [lambda: HttpLoadConnection(check_counts(ScenarioSession(encoder, stats, index=0)))])
     except (WrongAnswer, OSError, TimeoutError) as error:
         return str(error) or "the tasks were not counted in time"
     return ""

@@ -105,10 +105,10 @@ STORE_LIMIT = BenchmarkRow("limit: the create script, 64 connections")
 CREATE = BenchmarkRow("task.create, 64 connections", "create", 64, {"ratio": 0.42}, {"ratio": 0.5, "p99Ms": 25})
 PRE_TOOL = BenchmarkRow("hook.pre_tool, 64 connections", "pre_tool", 64, {"ratio": 0.18}, {"ratio": 0.25})
 UNRECORDED = BenchmarkRow(f"{PRE_TOOL.name}: `recorded: false`", floor={"percent": 1}, goal={"percent": 0})
-PRE_TOOL_ALONE = BenchmarkRow("hook.pre_tool, alone", "pre_tool", 1, goal={"p50Ms": 0.5})
+PRE_TOOL_ALONE = BenchmarkRow("hook.pre_tool, alone", "pre_tool", connections=1, goal={"p50Ms": 0.5})
 LOAD_ROWS = (
     CREATE,
-    BenchmarkRow("task.create, alone", "create", 1),
+    BenchmarkRow("task.create, alone", "create", connections=1),
     BenchmarkRow("flow create-claim-complete, 16 workers", "flow", 16),
     BenchmarkRow("flow create-claim-complete, 256 workers", "flow", 256),
     PRE_TOOL,

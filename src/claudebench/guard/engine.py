@@ -254,7 +254,7 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     hits = context.rules.match_call(call, context.paths, other=kind == "other")
     if hits:
         describe = partial(match_reason.describe_call_match, call, context.paths)
-        context.checked.append(CheckedText(call.tool, None, hits, describe))
+        context.checked.append(CheckedText(call.tool, None, hits, describe))  # a tool's name has no parsed script
         decision = _with_hits(decision, context.effects.defer_shared_hits(hits))
     if context.rules.load_error and decision.decision != "deny":
         reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
@@ -559,7 +559,7 @@ def _decide_write(call: ToolCall, context: _DecisionContext) -> Decision:
     content = content_of(call.params)
     for path, file_hits in context.rules.match_files(files, content, context.paths, context.tool).items():
         describe = partial(match_reason.describe_file_match, path, content, context.paths)
-        context.checked.append(CheckedText(path, None, file_hits, describe))
+        context.checked.append(CheckedText(path, None, file_hits, describe))  # a path has no parsed script
         hits += context.effects.defer_shared_hits(file_hits)
     if is_change(call):
         for path in islice(files, FILES_MAX + 1):  # one more than the limit makes `ChangedFiles` use a glob

@@ -71,7 +71,7 @@ def parse_words(words: Sequence[str], outer: ShellCommand) -> ShellScript:
         stdin=Stdin(outer.stdin),
         wrappers=outer.wrappers,
     )
-    visitor = Visitor("", state, Scope(directory=outer.directory), GRAMMAR, nested=1)
+    visitor = Visitor(code="", state=state, scope=Scope(directory=outer.directory), grammar=GRAMMAR, nested=1)
     _visit_to_end(visitor, lambda: follow_command(visitor, command))
     return _script_of(state)
 

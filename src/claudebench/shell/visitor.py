@@ -63,8 +63,8 @@ class ParseState(msgspec.Struct):
     visited_functions: set[int] = set()
     parser_work: int = 0  # this and the next three are compared with limits
     steps: int = 0
-    chars: int = 0
-    bytes: int = 0
+    chars: int = 0  # the total length of the expanded words
+    bytes: int = 0  # the total length of nested code, such as the text for `bash -c`
     aliases: set[str] = set()
     variables_with_attributes: set[str] = set()  # readonly, integer and the like: an assignment may fail or convert
     active_calls: list[tuple[int, tuple[VariableValue, ...]]] = []  # id of the body, arguments

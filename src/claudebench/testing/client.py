@@ -88,7 +88,7 @@ class RawClient:
 
     async def get(self, path: str, headers: dict[str, str] | None = None) -> RawResponse:
         """Send a GET request."""
-        return await self.request("GET", path, b"", headers or {})
+        return await self.request("GET", path, body=b"", headers=headers or {})
 
     async def is_healthy(self) -> bool:
         """Return whether `GET /health` answers with 200."""

@@ -176,7 +176,7 @@ class SentinelStore(ReplicatedStore):
 
     async def restart(self, node: Store) -> None:
         """Start a killed node again, as a replica if another one has taken over."""
-        primary = await self._find_primary("")
+        primary = await self._find_primary(workspace="")
         node.config = self._config + (f"replicaof 127.0.0.1 {primary.port}\n" if primary else "")
         await node.start()
 
@@ -267,7 +267,7 @@ class ClusterStore(ReplicatedStore):
 
         await target.command("CLUSTER", "SETSLOT", slot, "IMPORTING", source_id)
         await source.command("CLUSTER", "SETSLOT", slot, "MIGRATING", target_id)
-        await migrate(1)
+        await migrate(count=1)
         yield
         while await migrate(10):
             pass

@@ -110,7 +110,7 @@ class Clock:
         if not library:
             raise FaultUnavailable("a clock can only be set with libfaketime; run: apt-get install libfaketime")
         self._path = path
-        self._set(0)
+        self._set(seconds=0)
         self.environment = {
             "LD_PRELOAD": str(library),
             "FAKETIME_TIMESTAMP_FILE": str(path),
@@ -125,7 +125,7 @@ class Clock:
         try:
             yield
         finally:
-            self._set(0)
+            self._set(seconds=0)
 
     def _set(self, seconds: float) -> None:
         new = self._path.with_suffix(".new")  # the processes read the file at any time

@@ -58,7 +58,7 @@ class WorkerProcess:
         self._url = url
         self._name = name
         self._folder = folder
-        self._starts = 0
+        self._starts = 0  # how often the worker was started
         self._process: Any = None
 
     @property

@@ -148,8 +148,16 @@ def random_faults(plan: Plan, seed: int) -> list[Fault]:
     chance = random.Random(seed)  # noqa: S311 - repeatable on purpose
     faults: list[Fault] = []
     while len(faults) < max(plan.duration_s / FAULT_EVERY_S, 1):
-        kinds = [Fault(0, "kill", target) for target in LANDING_KILLS] if plan.landing else all_faults(chance)
-        kinds += [Fault(0, "failover", "store"), Fault(0, "move", "store", 1.0), Fault(0, "kill", "etcd", 4.0)]
+        kinds = (
+            [Fault(at_s=0, kind="kill", target=target) for target in LANDING_KILLS]
+            if plan.landing
+            else all_faults(chance)
+        )
+        kinds += [
+            Fault(at_s=0, kind="failover", target="store"),
+            Fault(at_s=0, kind="move", target="store", for_s=1.0),
+            Fault(at_s=0, kind="kill", target="etcd", for_s=4.0),
+        ]
         kinds = [fault for fault in kinds if not plan.missing_option(fault)]
         chance.shuffle(kinds)
         faults += kinds
@@ -175,14 +183,18 @@ def all_faults(chance: random.Random) -> list[Fault]:
     """Return the standard faults of a fleet, all at time 0. `chance` decides which direction of a link is cut."""
     one_way: list[Direction] = ["requests", "replies"]
     faults = [
-        Fault(0, "kill", "worker"),
-        Fault(0, "pause", "worker", BEYOND_LEASE_S),
-        Fault(0, "cut", "worker", BEYOND_LEASE_S, chance.choice(one_way)),
-        Fault(0, "kill", "server"),
-        Fault(0, "pause", "server", BEYOND_LEASE_S),
-        Fault(0, "cut", "server", BEYOND_LEASE_S, chance.choice(one_way)),
-        Fault(0, "partition", "server", PARTITION_S),
-        Fault(0, "kill", "leader"),
-        Fault(0, "kill", "store"),
+        Fault(at_s=0, kind="kill", target="worker"),
+        Fault(at_s=0, kind="pause", target="worker", for_s=BEYOND_LEASE_S),
+        Fault(at_s=0, kind="cut", target="worker", for_s=BEYOND_LEASE_S, direction=chance.choice(one_way)),
+        Fault(at_s=0, kind="kill", target="server"),
+        Fault(at_s=0, kind="pause", target="server", for_s=BEYOND_LEASE_S),
+        Fault(at_s=0, kind="cut", target="server", for_s=BEYOND_LEASE_S, direction=chance.choice(one_way)),
+        Fault(at_s=0, kind="partition", target="server", for_s=PARTITION_S),
+        Fault(at_s=0, kind="kill", target="leader"),
+        Fault(at_s=0, kind="kill", target="store"),
     ]
-    return [*faults, Fault(0, "full-disk", "store", FULL_DISK_S)] if sys.platform == "linux" else faults
+    return (
+        [*faults, Fault(at_s=0, kind="full-disk", target="store", for_s=FULL_DISK_S)]
+        if sys.platform == "linux"
+        else faults
+    )

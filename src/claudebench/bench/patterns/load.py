@@ -221,7 +221,7 @@ class Workers:
 
     async def run(self) -> None:
         """Work until standard input is closed."""
-        await asyncio.gather(*(self._register(number, name, 0) for number, name in enumerate(self.started)))
+        await asyncio.gather(*(self._register(number, name, boot=0) for number, name in enumerate(self.started)))
         _print_begin()
         workers = [asyncio.create_task(self._work(number, name)) for number, name in enumerate(self.started)]
         stopped = asyncio.create_task(asyncio.to_thread(sys.stdin.read))

@@ -161,7 +161,7 @@ async def measure_pattern(pattern: Pattern, servers: int, plan: LoadPlan, folder
     """Start a fleet whose components all use a pattern, and measure it. One of several servers is killed."""
     failure_s = plan.failure_s if servers > 1 else 0
     async with start_fleet(folder, servers, pattern) as fleet:
-        saturated = await _run_load(fleet, plan.saturated_s, 0, callers=plan.callers)
+        saturated = await _run_load(fleet, steady_s=plan.saturated_s, failure_s=0, callers=plan.callers)
         steady = await _run_load(fleet, plan.steady_s, failure_s, rate=plan.rate)
     return PatternRun(
         pattern=pattern.value,

@@ -57,7 +57,7 @@ class PatternReport(msgspec.Struct, rename="camel"):
     seconds: float
     server_killed_s: float
     runs: list[PatternRun]
-    calls: dict[str, dict[str, float]]
+    calls: dict[str, dict[str, float]]  # the figures of the single calls that `calls.py` measures
 
 
 def load_report(path: Path) -> PatternReport:

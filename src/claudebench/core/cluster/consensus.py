@@ -43,7 +43,7 @@ class ConsensusEngine:
             ClaudeBenchError: the store has another engine, or etcd does not reply or belongs to another store.
         """
         if self.reserve:
-            _, store_id = await self._choose("", secrets.token_hex(8), may_switch=False)
+            _, store_id = await self._choose(engine="", offered_id=secrets.token_hex(8), may_switch=False)
             self._name = await self.reserve(store_id)
             self._store_id = store_id
         await self.check(may_switch=may_switch)
@@ -59,6 +59,7 @@ class ConsensusEngine:
 
     async def _choose(self, engine: str, offered_id: str, *, may_switch: bool) -> tuple[str, str]:
         """Offer an engine and an id to the store, and return the ones that it has afterwards. '' offers nothing."""
+        # The empty argument is `given_ms`, and selects the store's clock.
         saved_engine, store_id = await self.connection.run(
             CHOOSE, NO_WORKSPACE, "", self.server, engine, int(may_switch), offered_id
         )

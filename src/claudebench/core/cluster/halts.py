@@ -291,7 +291,7 @@ class Halts:
             began_s = monotonic() - (now_ms - int(since_ms)) / 1000
             self._by_scope[member, workspace] = Halt(workspace, reason, began_s, member, by)
         if self._file and stored != self._saved:
-            with suppress(OSError), self._file.open("wb", 0) as file:  # a full disk must not prevent a halt
+            with suppress(OSError), self._file.open("wb", buffering=0) as file:  # a full disk must not prevent a halt
                 reasons = {_name_scope(halt.member, halt.workspace): halt.reason for halt in self.all}
                 file.write(msgspec.json.encode(reasons))
                 if stored:  # rare enough to block the event loop

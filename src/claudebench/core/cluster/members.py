@@ -127,7 +127,7 @@ class Members:
 
     async def refresh(self) -> None:
         """Read the members from the store into this server's copy."""
-        await self._run("read", "", b"", b"", b"")
+        await self._run("read", "", b"", b"", b"")  # a read needs no name, member, previous entry or event
 
     async def _confirm(self, _: bytes) -> bytes:
         """Handle a server's report of a change: read the members again. The empty reply is the confirmation."""

@@ -103,8 +103,8 @@ class Servers:
     pubsub: PubSub
     name: str
     url: str = ""
-    tokens: str = ""
-    children: set[str] = field(default_factory=set)
+    tokens: str = ""  # a hash, not the tokens themselves; see `check_tokens`
+    children: set[str] = field(default_factory=set)  # the names of this server's other processes
     known: dict[str, ServerInfo] = field(default_factory=dict)
     read_at_s: float = field(default_factory=monotonic)
     _handlers: dict[str, Callable[[bytes], Awaitable[bytes]]] = field(default_factory=dict)
@@ -145,7 +145,7 @@ class Servers:
     async def confirm(self, topic: str) -> list[str]:
         """Let all servers read a stored change. Return the other servers that did not reply within two seconds."""
         try:
-            missing = (await self.request(topic, b"", CONFIRM_WITHIN_S)).missing
+            missing = (await self.request(topic, data=b"", timeout_s=CONFIRM_WITHIN_S)).missing
         except ClaudeBenchError:  # the other servers poll for the change
             missing = list(self.known)
         names = sorted({server_of(name) for name in missing if name != self.name})
@@ -159,7 +159,7 @@ class Servers:
             ClaudeBenchError: the store did not reply.
         """
         await self.connection.command(
-            "PUBLISH", _channel("requests"), _encode(ServerRequest(0, self.name, topic, data))
+            "PUBLISH", _channel("requests"), _encode(ServerRequest(number=0, sender=self.name, topic=topic, data=data))
         )
 
     async def refresh(self) -> None:
@@ -168,6 +168,7 @@ class Servers:
         began_s = monotonic()
         is_main_process = self.name == server_of(self.name)
         document = msgspec.json.encode(this_server) if is_main_process else b""
+        # The empty `given_ms` selects the store's clock.
         entries = await self.connection.run(ANNOUNCE, NO_WORKSPACE, "", self.name, document, LEASE_MS)
         infos = [msgspec.json.decode(entry, type=ServerInfo) for entry in entries]
         has_expired = monotonic() - self.read_at_s > LEASE_MS / 1000

@@ -69,7 +69,7 @@ class EventBus(Protocol):
 
 
 def _instruments() -> dict[Pattern, Instrument]:
-    return {pattern: Instrument("events", pattern.value, span="delivery") for pattern in Pattern}
+    return {pattern: Instrument("events", pattern.value, kind="delivery") for pattern in Pattern}
 
 
 @dataclass(slots=True)
@@ -95,7 +95,7 @@ class BusDependencies:
     instruments: Mapping[Pattern, Instrument] = field(default_factory=_instruments)
     losses: DeliveryLosses = field(default_factory=DeliveryLosses)
     tracer: Tracer = NO_TRACER
-    read_pause: Callable[[], Awaitable[object]] | None = None
+    read_pause: Callable[[], Awaitable[object]] | None = None  # returns a true value while deliveries are paused
 
     def make_deliverer(self, subscription: Subscription, workspace: str, pattern: Pattern) -> EventDeliverer:
         return EventDeliverer(

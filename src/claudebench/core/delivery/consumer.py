@@ -229,7 +229,7 @@ class Consumer:
         return bool(await self._config.read_pause())
 
     async def _take(self, fences: dict[int, int]) -> PartitionAssignment:
-        """Renew the partitions in `fences`, and take free ones up to this consumer's share."""
+        """Renew the partitions in `fences` (partition -> fencing token), and take free ones up to a fair share."""
         config = self._config
         arguments = (config.workspace, config.name, self._holder, config.lease_ms, config.epoch)
         return await self._cursors.take(*arguments, fences=fences)
@@ -247,16 +247,19 @@ class Consumer:
             else:
                 return
 
-    def _apply_assignment(self, assignment: PartitionAssignment, fences: dict[int, int], until_s: float) -> None:
+    def _apply_assignment(self, assignment: PartitionAssignment, sent_fences: dict[int, int], until_s: float) -> None:
         """Start and stop workers so that they match the assigned partitions.
 
-        `fences` are the request's fences. A partition that was lost during the call is not started again with its old
-        fence: the next request does not contain it, and takes it with a new one.
+        A fence is the number that the store issues each time a partition is taken. `sent_fences` has the fence of each
+        partition that this process held when it requested `assignment`. The leases now last until `until_s`.
+
+        If this process dropped a partition while it waited for the reply, the reply can still list it with the sent
+        fence. Such a partition is not started again now. The next request omits it, and takes it with a new fence.
         """
         cursors = {
             cursor.partition: cursor
             for cursor in assignment.cursors
-            if cursor.partition in self.held or fences.get(cursor.partition) != cursor.fence
+            if cursor.partition in self.held or sent_fences.get(cursor.partition) != cursor.fence
         }
         for number, partition in list(self.held.items()):
             if number not in cursors or cursors[number].fence != partition.cursor.fence:

@@ -117,7 +117,7 @@ async def count_backlog(log: EventLog, cursors: Cursors, workspace: str, subscri
     """Count the events that a subscription will receive when its deliveries start."""
     lags = await cursors.lag(workspace, subscription.group)
     positions = {lag.partition: parse_position(lag.position) for lag in lags}
-    start = parse_position("")
+    start = parse_position("")  # before the first event
     after = "{}-{}".format(*min(positions.values())) if positions else ""
     count = 0
     for _ in range(PAGES_MAX):

@@ -6,6 +6,9 @@ the group, or that the delivery failed.
 
 Pub/Sub messages can be lost. Without a heartbeat for `PUSH_TIMEOUT_S`, the notifier releases the partition and pushes
 the event again under a new fence, which makes the leases of the earlier push invalid.
+
+The notifier is the process that reads the log for a consumer group. A fence is the number that the store issues each
+time a partition is taken.
 """
 
 from __future__ import annotations

@@ -306,6 +306,7 @@ class EventDeliverer:
         """Run the handler once and return the exception that it raised."""
         subscription = self._subscription
         async with self._slot(lease) as running:
+            # A delivery has no actor.
             origin = Origin(self._workspace, "", _encode_trace_context(event), self._cursors.given_ms())
             delivery = Delivery(self._workspace, subscription.group, attempt, lease, origin)
             task = asyncio.create_task(_call_handler(subscription.handler, event, delivery), name=subscription.group)

@@ -83,7 +83,7 @@ class Documents:
 
     async def now_ms(self, workspace: str, given_ms: str) -> int:
         """Return the time of the store."""
-        now_ms, _, _ = await self.connection.run(BEGIN, workspace, given_ms, "", b"", "")
+        now_ms, _, _ = await self.connection.run(BEGIN, workspace, given_ms, "", b"", "")  # no actor, trace or kind
         return int(now_ms)
 
     async def read(self, workspace: str, key: str) -> Any:
@@ -207,7 +207,7 @@ class Documents:
         document, events, reply = decide(old_document, revision, now_ms)
         reply = decode(encode(reply))  # the same types as in a stored reply
         if not events and encode(document) == old_text:
-            return _ChangeResult(reply, None)
+            return _ChangeResult(reply, head=None)
         if not document_entry:
             await self._check_document_limit(workspace, kind)
 

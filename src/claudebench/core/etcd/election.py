@@ -54,7 +54,7 @@ class EtcdElection:
         now_ms = await self.documents.now_ms(workspace, self.store.given_ms())
         left_ms = min(leader["untilMs"] - now_ms, LEASE_MS)
         if left_ms <= 0 or leader["term"] < installed.term:
-            return CurrentLeader("", max(leader["term"], installed.term), 0)
+            return CurrentLeader(server="", term=max(leader["term"], installed.term), left_ms=0)
         return CurrentLeader(leader["server"], leader["term"], left_ms)
 
     async def release(self, lease: RoleLease) -> None:

@@ -89,7 +89,7 @@ class FeedListener:
         self.feed: WorkspaceFeed | None = feed
         self.ring_index = -1  # -1 if the position is not in the ring buffer
         self.was_live = False
-        self.full_since = 0.0
+        self.full_since = 0.0  # since when its transport has accepted nothing
         self.paging: asyncio.Task[None] | None = None
         self._position = ""
 

@@ -89,7 +89,7 @@ class Tailer:
         feed = self._feeds.get(workspace)
         if feed:
             return feed.ring.position
-        check = await self._log.check_position(workspace, "")
+        check = await self._log.check_position(workspace, position="")
         return check.last or BEGINNING
 
     def recent(self, workspace: str, after: str, limit: int, accepts: Callable[[str], bool]) -> EventPage | None:
@@ -127,7 +127,7 @@ class Tailer:
 
     async def _open(self, workspace: str) -> WorkspaceFeed:
         """Create a workspace's feed at the end of its log, unless a concurrent call was faster."""
-        last = (await self._log.check_position(workspace, "")).last or BEGINNING
+        last = (await self._log.check_position(workspace, position="")).last or BEGINNING
         if workspace not in self._feeds:
             ring = Ring(last, self._frames_max)
             reader = self._reader_of(workspace)

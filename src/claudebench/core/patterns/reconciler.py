@@ -7,6 +7,10 @@ The desired state is valid as long as this process's membership lease lasts, by 
 unavailable for longer than the lease, the strategy stops, because the other members may have switched meanwhile. A
 strategy that fails is started again with exponential backoff; during a switchover, its failure rolls the switchover
 back. No strategy starts before the previous one has stopped.
+
+A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
+with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
+that the store can reject a member that missed one.
 """
 
 from __future__ import annotations

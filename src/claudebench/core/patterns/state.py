@@ -1,4 +1,9 @@
-"""The state of a component in the store: desired state, members and the steps of a switchover."""
+"""The state of a component in the store: desired state, members and the steps of a switchover.
+
+A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
+with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
+that the store can reject a member that missed one.
+"""
 
 from __future__ import annotations
 
@@ -188,7 +193,7 @@ class ComponentStore:
             Stale: another process is the coordinator now.
             Conflict: the desired state has changed, a member is not ready, or the target is already in force.
         """
-        component = lease.role.removeprefix(leader_role(""))
+        component = lease.role.removeprefix(leader_role(component=""))
         expected = (component, self._default(component), lease.owner, lease.term, desired.epoch)
         position, epoch = await self.connection.change(script, origin, *expected, *arguments)
         return SwitchoverStepResult(position.decode(), epoch)

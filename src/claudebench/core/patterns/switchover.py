@@ -4,6 +4,10 @@ The coordinator reads the state before each step, because a step whose reply was
 names the epoch that it starts from, so it cannot be applied twice, and the term of the coordinator, so a coordinator
 that was paused is rejected after another has taken over. If a member fails or is too slow, the switchover is rolled
 back.
+
+A component, such as event delivery, has interchangeable implementations: its strategies. A switchover replaces one
+with another. Members are the processes that run the component. The epoch is a counter that switchovers increase, so
+that the store can reject a member that missed one.
 """
 
 from __future__ import annotations

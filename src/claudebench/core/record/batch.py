@@ -2,6 +2,8 @@
 
 If a projection rejects the batch, it is written again event by event, each with a savepoint. A rejected event stays in
 `events` and is counted, so one invalid event does not block the others.
+
+The projector copies the event log to SQL. A projection derives one domain's tables from these events.
 """
 
 from __future__ import annotations

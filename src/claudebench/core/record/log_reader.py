@@ -104,6 +104,7 @@ class LogReader:
 
     async def expirable(self, workspace: str) -> StreamId:
         """Return the last position that the log no longer has; START while the clock of the store may be wrong."""
+        # The empty `given_ms` selects the store's clock.
         return parse_position((await self.connection.run(EXPIRABLE, workspace, "")).decode())
 
     async def append_once(self, workspace: str, type_: str, about: str, payload: bytes) -> str:

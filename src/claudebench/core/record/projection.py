@@ -1,4 +1,7 @@
-"""The interface between the projector and the domains: applies events, and repairs rows from the store."""
+"""The interface between the projector and the domains: applies events, and repairs rows from the store.
+
+The projector copies the event log to SQL. A projection derives one domain's tables from these events.
+"""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ class Projector:
     database: Database
     identity: StoreIdentity
     leases: RoleLeases
-    owner: str
+    owner: str  # this server's name in the role lease
     known_workspaces: Callable[[], Sequence[str]]
     workspaces_to_read: Callable[[], Iterable[str]]
     projections: Sequence[Projection]
@@ -242,7 +242,7 @@ class Projector:
         await self._prepare()
         self.lease = await self.leases.acquire(NO_WORKSPACE, PROJECTOR_ROLE, self.owner, LEASE_MS)
         for workspace, position in (await self.database.read(batch.read_all_positions)).items():
-            page = await self.log_reader.read_after(workspace, position, 1)
+            page = await self.log_reader.read_after(workspace, position, limit=1)
             if not page.is_rolled_back:
                 continue
             if self.lease:
@@ -302,7 +302,7 @@ class Projector:
             for name in names:
                 position = positions.get(name, "")
                 progress = self.progress.setdefault(name, WorkspaceProgress(position))
-                page = await self.log_reader.read_after(name, position, 1)
+                page = await self.log_reader.read_after(name, position, limit=1)
                 if page.raw_entries and position != progress.position:
                     # Under load there are always new events. The record advances, so its lag is their time span.
                     newest_ms, _ = page.newest

@@ -1,4 +1,7 @@
-"""Reads from the record on behalf of commands."""
+"""Reads from the record on behalf of commands.
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ class RecordQueries:
         projector = self.required_projector
         recorded = await self.read(workspace, partial(batch.find_position, workspace=workspace))
         position, gap = recorded or ("", "")
-        page = await projector.log_reader.read_after(workspace, position, 1)
+        page = await projector.log_reader.read_after(workspace, position, limit=1)
         owner, term, left_ms = await projector.leases.show(NO_WORKSPACE, PROJECTOR_ROLE)
         unread_ms = 0  # the time of the oldest event that is not recorded yet
         if page.raw_entries:

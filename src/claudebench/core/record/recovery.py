@@ -6,6 +6,8 @@
   record is rebuilt.
 
 Rows that are read from the store carry the position of that moment, so that older events do not change them.
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Rows whose data is still in the store are never deleted, so the record can always be compared with the store. Each
 transaction deletes one batch, so the projector is not held up. The events of a workspace are deleted last: while they
 exist, an interrupted round is repeated.
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Servers that start together take turns: by an advisory lock on PostgreSQL, by the write lock on SQLite. Alembic is
 imported only for a migration. A test checks that direct creation and the migrations produce the same tables.
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
 """
 
 from __future__ import annotations

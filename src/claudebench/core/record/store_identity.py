@@ -4,6 +4,8 @@ neither has an id        both take a new one
 only the store has one   the record takes it
 only the record has one  the store lost its data or is another store; it takes the id if `may_adopt` is set
 the ids differ           the server does not start
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
 """
 
 from __future__ import annotations

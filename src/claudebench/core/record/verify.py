@@ -2,6 +2,8 @@
 
 A step covers a page of the log or a chunk of a projection. It returns where the next step starts, so the server keeps
 no state between steps. Rows that the store no longer has, such as retired tasks and trimmed events, are not changed.
+
+The record is the copy of the event log in SQL, with the tables that are derived from it.
 """
 
 from __future__ import annotations
@@ -117,7 +119,7 @@ class RecordVerifier:
         count = len(page.raw_entries)
         if page.is_last:
             next_step = f"{self.projector.projections[0].name}:"
-            return RecordStep(LOG_SECTION, 1.0, count, differences, next_step)
+            return RecordStep(LOG_SECTION, progress=1.0, checked=count, differences=differences, next_cursor=next_step)
         end_ms, _ = parse_position(page.end)
         newest_ms, _ = page.newest
         share = min(1.0, end_ms / max(newest_ms, 1))

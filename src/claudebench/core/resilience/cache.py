@@ -40,7 +40,7 @@ class OwnChanges:
     def __init__(self) -> None:
         self.count = 0
         self._last_by_caller: dict[str, int] = {}
-        self._last_of_forgotten = 0
+        self._last_of_forgotten = 0  # assumed for callers that are not in `_last_by_caller`
 
     def record(self, caller: str) -> None:
         """Record that a caller may have changed something."""

@@ -170,7 +170,7 @@ class CentralizedStrategy:
         self._timeouts = dependencies.timeouts
         self._connection = dependencies.connection
         self._circuits = SharedCircuits(dependencies, scope)
-        self._deadline = CallDeadline(self._timeouts.admission_s, TimeoutError, self._connection.running.now_s)
+        self._deadline = CallDeadline(self._timeouts.admission_s, TimeoutError, self._connection.running_clock.now_s)
         self._local_owner: QuotaOwner | None = None  # if this process is the owner
         self._owner_name = ""  # the owner's name, `PROCESS NUMBER`, as far as this process knows
         self._calls: list[WaitingCall] = []

@@ -108,7 +108,7 @@ class FunctionResilience:
         self.function = function
         self.policy = policy
         self.measurements = Measurements()
-        self.wrapper: object = None
+        self.wrapper: object = None  # the function that the decorator returned
 
     def circuit(self, *args: Any, **kwargs: Any) -> CircuitState:
         """Return the state of the circuit. Pass the arguments of a call if the key of the circuit is a function."""

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from claudebench.core.resilience.scope import ResilienceDependencies, ResilienceScope
 
 T = TypeVar("T")
-NOTHING = encode_demand(Demand((), "", None))  # a demand that the store always admits
+NOTHING = encode_demand(Demand(quotas=(), circuit="", breaker=None))  # a demand that the store always admits
 
 
 class DistributedStrategy:

@@ -219,7 +219,7 @@ class PolicyEnforcer:
         """
         self.name = name
         self.policy = policy
-        self.running = 0
+        self.running = 0  # the number of calls in progress
         self.refusals = RefusalCounter()
         self.cache = cache
         if cache is None and policy.cache:
@@ -227,7 +227,7 @@ class PolicyEnforcer:
         self.demands = CallDemands(name, policy, decides_first=self.cache is not None)  # equal calls share a result
         self.deadline = CallDeadline(policy.timeout_s, self._timeout_error, clock) if policy.timeout_s else None
         self._find_strategy = find_strategy
-        self._changes = changes
+        self._changes_state = changes
         self._own_changes = own_changes if changes else None
         self._was_store_silent = was_store_silent
         self._needs_store = bool(policy.breaker and STORE in policy.breaker.depends_on)
@@ -295,4 +295,4 @@ class PolicyEnforcer:
         if self._was_store_silent(self.policy.timeout_s or 0):
             message = f"{message}, because the store did not reply"
             reason = "store"
-        return TimedOut(message, outcome="unknown" if self._changes else "not_done", reason=reason)
+        return TimedOut(message, outcome="unknown" if self._changes_state else "not_done", reason=reason)

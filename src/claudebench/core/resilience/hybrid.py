@@ -46,7 +46,7 @@ class HybridStrategy:
         self._scope = scope
         self._clock = scope.local.clock
         self._circuits = SharedCircuits(dependencies, scope)
-        self._deadline = CallDeadline(REPLY_WITHIN_S, TimeoutError, self._connection.running.now_s)
+        self._deadline = CallDeadline(REPLY_WITHIN_S, TimeoutError, self._connection.running_clock.now_s)
         self._store = StoreDecision(dependencies, scope.workspace, scope.local)
         self.quotas = scope.quotas
         self._forget_at_size = max(QUOTAS_MIN, 2 * len(self.quotas))
@@ -84,7 +84,7 @@ class HybridStrategy:
                 if not self._take(leased, now_s):
                     await self._lease_and_take(leased)
             else:
-                await self._store.decide(demand, encode_demand(Demand(quotas, "", None)))
+                await self._store.decide(demand, encode_demand(Demand(quotas, circuit="", breaker=None)))
         return self._circuits.find_permit(demand) or await self._circuits.admit(demand)
 
     def report(self, permit: Permit, result: CallResult) -> None:

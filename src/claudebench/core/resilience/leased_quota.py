@@ -52,7 +52,7 @@ class LeasedQuota:
         self.next_calls = 0  # leased for the next turn, which begins at `next_at_s`
         self.next_at_s = 0.0  # the store has no other calls before this time
         self.waiters: deque[asyncio.Future[bool]] = deque()
-        self.request: asyncio.Task[None] | None = None
+        self.request: asyncio.Task[None] | None = None  # the running request to the store for more calls
 
     def take_free(self, now_s: float) -> bool:
         """Take a call of the free share, or return False if it is used up."""

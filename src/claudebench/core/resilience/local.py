@@ -1,6 +1,8 @@
 """Rate limits and circuits in the memory of this process.
 
 A rate limit is a token bucket for each key, stored as the time at which it is full again (GCRA).
+
+A demand lists the rate limits and the circuit that a call must pass. A permit represents an admitted call.
 """
 
 from __future__ import annotations
@@ -87,4 +89,4 @@ class LocalStrategy:
             self.circuits.report(permit, result, self.clock())
 
 
-NO_CIRCUIT = Permit("", None)
+NO_CIRCUIT = Permit(circuit="", breaker=None)

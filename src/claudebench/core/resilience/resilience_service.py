@@ -67,11 +67,11 @@ class ActiveWorkspace:
         self.name = name
         self.scope = ResilienceScope(name, LocalStrategy())
         self.strategy: ResilienceStrategy = self.scope.local
-        self._interim: ResilienceStrategy = self.scope.local
+        self._interim: ResilienceStrategy = self.scope.local  # used while `_newest` is not ready
         self.has_calls = True
         self.idle_checks = 0
         self.task: asyncio.Task[None] | None = None
-        self._newest: ResilienceStrategy = self.scope.local
+        self._newest: ResilienceStrategy = self.scope.local  # the strategy that was created last
 
     def start(
         self,
@@ -121,7 +121,7 @@ class ResilienceService:
     workspaces: dict[str, ActiveWorkspace] = field(default_factory=dict)
     enforcers: dict[str, PolicyEnforcer] = field(default_factory=dict)  # by command
     own_changes: OwnChanges = field(default_factory=OwnChanges)
-    _overflow_workspace: ActiveWorkspace = field(default_factory=lambda: ActiveWorkspace(""))
+    _overflow_workspace: ActiveWorkspace = field(default_factory=lambda: ActiveWorkspace(name=""))
     _is_running: bool = False
 
     def make_enforcer(

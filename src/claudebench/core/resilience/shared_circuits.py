@@ -4,6 +4,8 @@ The store has the circuits. Each server keeps a copy, so that a call needs the s
 half-open. While the store is unavailable, each server decides in its own memory, beginning with the last known state.
 
 The store numbers and publishes each change of a circuit. If a change is missing, all circuits are loaded again.
+
+A demand lists the rate limits and the circuit that a call must pass. A permit represents an admitted call.
 """
 
 from __future__ import annotations

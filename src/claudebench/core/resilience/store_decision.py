@@ -2,6 +2,8 @@
 
 Each server uses this script until the strategy of a workspace is ready: on first use, after a pause and during a
 switchover. All strategies count calls in the same token buckets, so a limit applies without a gap.
+
+A demand lists the rate limits and the circuit that a call must pass. A permit represents an admitted call.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class StoreDecision:
         self._workspace = workspace
         self._local = local
         self._deadline = CallDeadline(
-            dependencies.timeouts.admission_s, TimeoutError, dependencies.connection.running.now_s
+            dependencies.timeouts.admission_s, TimeoutError, dependencies.connection.running_clock.now_s
         )
 
     @property

@@ -66,8 +66,8 @@ class Witness(ChangeObserver):
         self._known = {NO_WORKSPACE, *file.entries}
         self._unsettled: set[str] = set()  # the workspaces that must be checked again
         self._doubted_until_s: dict[tuple[str, str], float] = {}  # by run_id and promotion
-        self._generation = 0
-        self._former_servers: set[str] = set()
+        self._generation = 0  # the last seen `connection.generation`, which a reconnect changes
+        self._former_servers: set[str] = set()  # the servers last seen running, to notice when one ends
 
     async def start(self) -> None:
         """Check all workspaces, so that a loss is reported before the first request.
@@ -75,6 +75,7 @@ class Witness(ChangeObserver):
         Raises:
             ClaudeBenchError: the store did not reply.
         """
+        # Without a name, the script only lists the workspaces.
         stored_workspaces = await self._connection.run(ADD, NO_WORKSPACE, "")
         self._known.update(name.decode() for name in stored_workspaces)
         doubt_s = DOUBT_S if self._file.was_interrupted else 0.0

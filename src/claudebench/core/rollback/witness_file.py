@@ -132,7 +132,7 @@ class WitnessFile:
         entry.synced_number = max(entry.synced_number, number)
 
     def _write_header(self, state: str) -> None:
-        self._write(f"{self.writer} {self._inode} {state}".encode(), 0)
+        self._write(f"{self.writer} {self._inode} {state}".encode(), offset=0)
         self._sync()
 
     # The change has taken effect, so a full disk must not fail it. `/health` reports the disk.

@@ -37,7 +37,7 @@ class CommandSpec:
     dependencies: dict[str, Any]
     consistency: Consistency
     policy: Policy
-    changes: bool
+    changes: bool  # whether the command changes state; False for a query
     right: Right
     transports: frozenset[str]
     batch_max: int = BATCH_MAX

@@ -47,7 +47,7 @@ class RecentCalls:
 
     limit: int
     within_s: float
-    refusal: str
+    refusal_message: str
     _calls: dict[int, list[TimedCall]] = field(default_factory=dict)
 
     def add(self, key: int, call: TimedCall) -> None:
@@ -70,7 +70,7 @@ class RecentCalls:
         if idempotency_key and any(earlier[_KEY] == idempotency_key and earlier is not call for earlier in calls):
             return  # the store returns the reply of the first call
         if len(calls) >= self.limit:
-            raise RateLimited(self.refusal, reason="loop")
+            raise RateLimited(self.refusal_message, reason="loop")
         calls.append(call)
 
     def remove(self, key: int, call: TimedCall) -> None:

@@ -4,6 +4,8 @@ Denied requests cannot flood the log. The first one of a caller is recorded at o
 recorded as one event after 1 s, then after 2 s, 4 s and so on up to 60 s. Sixteen callers are counted separately; all
 others share one counter. Events are sent through the spool, so they do not delay the reply. While the spool is half
 full, denied requests are only counted.
+
+The spool is the event writer that buffers events in memory while the store is unavailable.
 """
 
 from __future__ import annotations

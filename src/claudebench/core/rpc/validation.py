@@ -61,9 +61,9 @@ def find_issues(params: bytes | Raw, type_: type[msgspec.Struct]) -> list[Issue]
     try:
         value = _decode(params, type=Raw)
     except msgspec.DecodeError as error:
-        return [_issue("", str(error))]
-    issues = list(islice(_check_inside(value, type_, (), ""), ISSUES_MAX))
-    return issues or [_locate_issue(_decoder_error(value, type_), "", value, type_)]
+        return [_issue(path="", message=str(error))]
+    issues = list(islice(_check_inside(value, type_, bounds=(), path=""), ISSUES_MAX))
+    return issues or [_locate_issue(_decoder_error(value, type_), path="", value=value, type_=type_)]
 
 
 def format_issue(issue: Issue) -> str:

@@ -116,7 +116,7 @@ class Connection:
         self._timeout_ns = int(timeout_s * 1e9)
         self._silence_max_ns = int(silence_max_s * 1e9)
         self._calls_max = calls_max
-        self.running = RunningClock()
+        self.running_clock = RunningClock()
         self.idle = IdleState()
         self._protocol: RespProtocol | None = None
         self._reconnect_task: asyncio.Task[None] | None = None
@@ -197,7 +197,7 @@ class Connection:
             if self._protocol is None and self._last_error:
                 return self._last_error
             return str(error)
-        if online < self.confirm_replicas or self._confirmations.is_short:
+        if online < self.confirm_replicas or self._confirmations.lacks_replicas:
             return f"--confirm-replicas is {self.confirm_replicas}, but fewer replicas confirm ({online} connected)"
         return ""
 
@@ -252,7 +252,7 @@ class Connection:
         Raises `Unavailable` while too few replicas confirm.
         """
         confirmations = self.at(workspace)._confirmations  # noqa: SLF001 - the same class
-        if confirmations and confirmations.is_short:
+        if confirmations and confirmations.lacks_replicas:
             raise confirmations.error("not_done")
         return self.run(script, workspace, *arguments, confirm=True)
 
@@ -263,7 +263,7 @@ class Connection:
         """
         self.on_change(origin.workspace)
         confirmations = self._confirmations if script.is_confirmed else None
-        if confirmations and confirmations.is_short:
+        if confirmations and confirmations.lacks_replicas:
             raise confirmations.error("not_done")
         text = script.plain
         arguments = (*origin.script_arguments, *arguments)
@@ -370,7 +370,11 @@ class Connection:
 
     def _new_protocol(self) -> RespProtocol:
         return RespProtocol(
-            self._timeout_ns, self._silence_max_ns, self._on_error_reply, running=self.running, idle=self.idle
+            self._timeout_ns,
+            self._silence_max_ns,
+            self._on_error_reply,
+            running_clock=self.running_clock,
+            idle=self.idle,
         )
 
     def _on_error_reply(self, text: str) -> None:
@@ -392,7 +396,7 @@ class Connection:
         second.closed.add_done_callback(lambda _: protocol.abort())
         if (await self._log_in(second)).get("run_id") != info.get("run_id"):
             raise Unavailable("two connections lead to different nodes", reason="replica")
-        return Confirmations(second, self.confirm_replicas, is_short=count_replicas(info) < self.confirm_replicas)
+        return Confirmations(second, self.confirm_replicas, lacks_replicas=count_replicas(info) < self.confirm_replicas)
 
     async def _log_in(self, protocol: RespProtocol) -> dict[str, str]:
         """Connect a socket to the primary, and return its `INFO`."""

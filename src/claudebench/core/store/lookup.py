@@ -54,7 +54,7 @@ class Lookup:
 
     async def find(self, name: str) -> bytes:
         """Return a value, or b'' if there is none."""
-        return await self._run(name, b"", 0)
+        return await self._run(name, value=b"", kept_ms=0)
 
     async def set_default(self, name: str, value: bytes, kept_ms: int) -> bytes:
         """Return the value of a name. If it has none, it gets `value`."""

@@ -28,17 +28,17 @@ _MARK: Final = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)"  # 
 class Confirmations:
     """A queue of one socket's replies that wait until enough replicas have the change.
 
-    `is_short` is true while too few replicas confirm: from a failed `WAIT` until the next successful one.
+    `lacks_replicas` is true while too few replicas confirm: from a failed `WAIT` until the next successful one.
     """
 
-    def __init__(self, socket: RespProtocol, replicas: int, *, is_short: bool) -> None:
-        self.is_short = is_short
+    def __init__(self, socket: RespProtocol, replicas: int, *, lacks_replicas: bool) -> None:
+        self.lacks_replicas = lacks_replicas
         self._socket = socket
         self._replicas = replicas
         self._waiting: list[tuple[asyncio.Future[Any], asyncio.Future[Any]]] = []
         self._workspaces: set[str] = set()
         self._task: asyncio.Task[None] | None = None
-        if is_short:
+        if lacks_replicas:
             self._start()
 
     def error(self, outcome: Outcome) -> Unavailable:
@@ -73,7 +73,7 @@ class Confirmations:
 
     async def _confirm_all(self) -> None:
         """Confirm the waiting replies in batches. While too few replicas confirm, poll until they are back."""
-        while self._waiting or (self.is_short and not self._socket.closed.done()):
+        while self._waiting or (self.lacks_replicas and not self._socket.closed.done()):
             waiting = self._waiting
             workspaces = self._workspaces
             self._waiting = []
@@ -95,8 +95,8 @@ class Confirmations:
         if not isinstance(count, int):
             socket.abort()  # the store is silent or no longer the primary; the next connection finds out which
             return False
-        self.is_short = count < self._replicas
-        return not self.is_short and b"OK" in marked
+        self.lacks_replicas = count < self._replicas
+        return not self.lacks_replicas and b"OK" in marked
 
     def _settle(self, reply: asyncio.Future[Any], held: asyncio.Future[Any], *, is_confirmed: bool) -> None:
         """Pass the store's reply on to the caller's future `held`, or fail that if replicas did not confirm."""

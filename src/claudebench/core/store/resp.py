@@ -147,11 +147,11 @@ class RespProtocol(StoreSocket):
         silence_max_ns: int,
         on_error_reply: Callable[[str], None],
         *,
-        running: RunningClock,
+        running_clock: RunningClock,
         idle: IdleState,
     ) -> None:
         super().__init__()
-        self._running = running
+        self._running_clock = running_clock
         self._idle = idle
         self._on_error_reply = on_error_reply
         self.on_replies: Callable[[], object] = tuple  # runs before the callers of these replies continue
@@ -179,7 +179,7 @@ class RespProtocol(StoreSocket):
     @property
     def silence_s(self) -> float:
         """The time for which the oldest call has waited for the store, and not for this process."""
-        return self._running.now_s() - self.calls[0].running_s if self.calls else 0.0
+        return self._running_clock.now_s() - self.calls[0].running_s if self.calls else 0.0
 
     def was_silent(self, within_s: float) -> bool:
         """Return whether a reply was overdue, or the store disconnected, within the last `within_s` seconds."""
@@ -237,7 +237,7 @@ class RespProtocol(StoreSocket):
         packed = _pack(command)  # may raise, so it comes before the call is queued
         span = begin_span("script", script.title, span_id) if script else NO_SPAN
         call = PendingCall(
-            self.loop.create_future(), perf_counter_ns(), script, eval_arguments, span, self._running.at_tick_s
+            self.loop.create_future(), perf_counter_ns(), script, eval_arguments, span, self._running_clock.at_tick_s
         )
         self.calls.append(call)
         self._buffer.append(packed)
@@ -247,7 +247,7 @@ class RespProtocol(StoreSocket):
             self._flush_due = True
             self.loop.call_soon(self._flush)
             if self._timeout_handle is None:
-                self._running.resume()
+                self._running_clock.resume()
                 self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
         return call.future
 
@@ -333,11 +333,11 @@ class RespProtocol(StoreSocket):
 
     def _check_timeouts(self) -> None:
         """Fail the overdue calls, close the socket if it has been silent for too long, and schedule the next check."""
-        self._running.tick()
+        self._running_clock.tick()
         if self.calls:
             self.silent_checks += 1
         now = perf_counter_ns()
-        running_s = self._running.now_s()
+        running_s = self._running_clock.now_s()
         for call in self.calls:
             if (running_s - call.running_s) * 1e9 < self._timeout_ns:
                 break

@@ -37,7 +37,7 @@ async def check_schema_version(connection: Connection) -> None:
     Raises:
         IncompatibleStore: the store has a newer version, or one that cannot be migrated.
     """
-    current, target = await connection.run(CHECK, NO_WORKSPACE, SCHEMA_VERSION, "")
+    current, target = await connection.run(CHECK, NO_WORKSPACE, SCHEMA_VERSION, "")  # no migration step
     newest = max(current, target)
     if newest > SCHEMA_VERSION:
         raise IncompatibleStore(

@@ -35,7 +35,7 @@ class Sentinels(NamedTuple):
     username: str
     password: str
     tls: SSLContext | None
-    explain: Callable[[BaseException], str]
+    explain: Callable[[BaseException], str]  # turns a connection error into text for a message
 
 
 class Primary(NamedTuple):

@@ -49,7 +49,7 @@ class Shard(Connection):
         super().__init__(address, router.scripts, **options)
         self._router = router
         self._workspace = workspace
-        self.running = router.running
+        self.running_clock = router.running_clock
         self.idle = router.idle
         self.has_checks = True
         self.on_change = lambda name: router.on_change(name)  # noqa: PLW0108 - it is set later

@@ -165,6 +165,7 @@ class Workspaces:
         for name in list(self._unsaved):
             await self.connection.run(ADD, NO_WORKSPACE, name)
             self._unsaved.discard(name)
+        # Without a name, the script only lists the workspaces.
         stored = [name.decode() for name in await self.connection.run(ADD, NO_WORKSPACE, "")]
         self._known = dict.fromkeys(stored, 0.0) | self._known
         if not self._refresh_at_s:  # any of them may have instances

@@ -44,7 +44,7 @@ class Histogram:
 
     def counts(self) -> HistogramCounts:
         if not self.count:  # most scripts and commands of a server are never called
-            return HistogramCounts(0, {})
+            return HistogramCounts(total_us=0, buckets={})
         return HistogramCounts(self.total_us, {index: count for index, count in enumerate(self.buckets) if count})
 
     def add(self, counts: HistogramCounts) -> None:

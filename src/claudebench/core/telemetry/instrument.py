@@ -22,7 +22,7 @@ class Instrument:
 
     name: str
     pattern: str
-    span: str = "command"
+    kind: str = "command"  # or "delivery"; the name of its log lines
     latency: Histogram = field(default_factory=Histogram)
     errors: Counter[int] = field(default_factory=Counter)
 
@@ -37,5 +37,5 @@ class Instrument:
             self.errors[code] += 1
         if us > SLOW_US or self.latency.count % SAMPLE_EVERY == 0:
             span = current_span()
-            fields = {self.span: self.name, "pattern": self.pattern, "workspace": workspace}
-            log.info(self.span, **fields, us=us, code=code, traceparent=span.traceparent if span else traceparent)
+            fields = {self.kind: self.name, "pattern": self.pattern, "workspace": workspace}
+            log.info(self.kind, **fields, us=us, code=code, traceparent=span.traceparent if span else traceparent)

@@ -94,7 +94,7 @@ class TracePart(msgspec.Struct, eq=False):
     command: str
     workspace: str
     is_sampled: bool
-    last_id: int
+    last_id: int  # the span id that was issued last
     is_detailed: bool = True
     spans: list[Span] = []
     open_spans: int = 0

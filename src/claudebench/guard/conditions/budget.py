@@ -50,8 +50,8 @@ class DecisionBudget:
 
 def matches_glob(globs: Globs, text: str, budget: DecisionBudget) -> bool:
     """Whether a text matches one of the globs. The cost, zero for a few simple globs, is taken from `budget`."""
-    if globs.weight or globs.fixed:
-        budget.spend_search(globs.weight, text, globs.fixed)
+    if globs.weight or globs.fixed_cost:
+        budget.spend_search(globs.weight, text, globs.fixed_cost)
     return globs.match(text)
 
 

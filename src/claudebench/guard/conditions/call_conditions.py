@@ -39,7 +39,7 @@ class ToolCallContext:
     """The strings, paths and hosts in the parameters of a call, and the budget of its check."""
 
     def __init__(self, call: ToolCall, paths: PathClassifier) -> None:
-        self.paths = paths
+        self.paths = paths  # classifies the call's paths
         self.budget = DecisionBudget()
         self.texts = call.texts
         self._call = call

@@ -120,14 +120,14 @@ def _lacks_text(match: CommandMatch, command: ShellCommand, context: ScriptConte
 def _has_variable(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:
     """Whether the command sets a variable that `variables` lists, or uses a listed one that the line does not set."""
     values_by_name, assignment_globs, name_globs = _compiled_variables(match.variables)
-    if name_globs.any and matches_any(name_globs, command.unknown_variables, context.budget):
+    if name_globs.has_globs and matches_any(name_globs, command.unknown_variables, context.budget):
         return True
     # A table without `program` ignores earlier exports, because it already matches the `export` command itself.
     assignments = context.variables(command) if match.program else command.assignments
     for name, value in assignments:
         value_globs = values_by_name.get(name)
         is_listed = value_globs is not None and matches_glob(value_globs, value, context.budget)
-        if not is_listed and assignment_globs.any:
+        if not is_listed and assignment_globs.has_globs:
             is_listed = matches_glob(assignment_globs, f"{name}={value}", context.budget)
         if is_listed and (not match.paths or _holds_path(value, match.paths, command, context)):
             return True

@@ -92,7 +92,7 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         if globs_of(self.except_program).match(program):
             return False
         programs = globs_of(add_lower_nouns(self.program))
-        return not programs.any or programs.match(lower_noun(program))
+        return not programs.has_globs or programs.match(lower_noun(program))
 
 
 class FileMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -89,7 +89,7 @@ class ScriptContext:
     ) -> None:
         self.script = script
         self.is_argument = is_argument
-        self.paths = paths
+        self.paths = paths  # classifies the call's paths
         self.budget = budget or DecisionBudget()
         # Exports and written files matter only to later commands, so a line with one command needs no search.
         commands = script.commands if len(script.commands) > 1 else ()

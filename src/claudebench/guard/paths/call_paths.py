@@ -211,7 +211,7 @@ class PathClassifier:
     def read_call(self) -> ToolCall:
         """Return the call, and mark its decision as not cacheable, because it now depends on the session."""
         self._links.has_read_disk = True
-        return self._call or ToolCall("", None, self.cwd)
+        return self._call or ToolCall("", None, self.cwd)  # a call without a tool or parameters
 
     # -- classes
 

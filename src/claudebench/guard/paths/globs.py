@@ -23,11 +23,11 @@ _SPECIAL = re.compile(r"[*?\[]")
 class Globs:
     """A compiled list of globs, grouped by the cheapest way to compare them: exact, prefix, suffix, parts or RE2.
 
-    `fixed` is the cost of any match and `weight` the cost per character. Callers charge them to the decision's budget.
+    Each match costs `fixed_cost`, plus `weight` per character. Callers charge them to the decision's budget.
     """
 
     def __init__(self, globs: tuple[str, ...]) -> None:
-        self.any = bool(globs)
+        self.has_globs = bool(globs)
         self._exact: set[str] = set()
         self._parts: list[list[str]] = []  # globs such as `a*b*c`, split at their stars
         starts: list[str] = []
@@ -46,7 +46,7 @@ class Globs:
         self._ends = tuple(ends)
         self._part_starts = tuple(parts[0] for parts in self._parts)
         self._patterns = [(_SPECIAL.split(glob)[0], expression(glob)) for glob in globs if needs_expression(glob)]
-        self.fixed = (len(starts) + len(ends)) >> FIXED_SHIFT
+        self.fixed_cost = (len(starts) + len(ends)) >> FIXED_SHIFT
         self.weight = PARTS_WEIGHT * len(self._parts) + sum(regex.weight(pattern) for _, pattern in self._patterns)
 
     def match(self, text: str) -> bool:

@@ -67,7 +67,7 @@ class LinkResolver:
 
 def real_path(path: str) -> str:
     """Return the same as `os.path.realpath`, which takes twice the time for a path without links."""
-    if has_link(path, 0):
+    if has_link(path, 0):  # anywhere in the path
         with suppress(PermissionError):  # links of other users' processes, such as /proc/1/cwd
             return os.path.realpath(path)
     return path

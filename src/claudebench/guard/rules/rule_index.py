@@ -202,7 +202,7 @@ class CommandIndex:
         self._word_results: dict[tuple[object, ...], tuple[int, list[CommandTable]]] = {}  # see `_match_words`
         # The cost of matching a program's name with all globs: see `DecisionBudget.spend_search`.
         self._weight = sum(globs.weight for globs, _ in self._by_glob)
-        self._fixed = 1 + (len(self._by_glob) >> 4) + sum(globs.fixed for globs, _ in self._by_glob)
+        self._fixed_cost = 1 + (len(self._by_glob) >> 4) + sum(globs.fixed_cost for globs, _ in self._by_glob)
         globs = (name.rstrip("*") for _, table in self._by_glob for name in table.match.program)
         self.programs = ProgramNames({*self._by_name, *globs} - {""})
 
@@ -217,13 +217,13 @@ class CommandIndex:
             if GLOB_CHARS.isdisjoint(name):
                 self._by_name.setdefault(name, []).append(table)
         globs = globs_of(tuple(name for name in names if not GLOB_CHARS.isdisjoint(name)))
-        if globs.any:
+        if globs.has_globs:
             self._by_glob.append((globs, table))
 
     def matching_rules(self, command: ShellCommand, context: ScriptContext) -> list[Rule]:
         """Return the rule of every table that matches, in the order of the rule set."""
         program = command.program
-        context.budget.spend(self._fixed + (self._weight * len(program) >> SEARCH_SHIFT))
+        context.budget.spend(self._fixed_cost + (self._weight * len(program) >> SEARCH_SHIFT))
         tables = self._by_program.get(program) or self._program_tables(program)
         key = (command.words, command.assignments, command.stdin, context.is_argument)
         word_result = self._word_results.get(key)

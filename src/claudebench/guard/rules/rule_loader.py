@@ -182,7 +182,7 @@ class RuleLoader:
         """
         on_error = self._on_error
         self._on_error = None
-        rules = self.load_sync(None).rules
+        rules = self.load_sync(cwd=None).rules
         self._on_error = on_error
         if rules.load_error:
             raise SettingsError(rules.load_error)
@@ -250,7 +250,7 @@ class RuleLoader:
             return RuleLayer(path, RuleFile(), may_loosen, cached.error)
         layer = RuleLayer(path, cached.file, may_loosen)
         # Even a signed file cannot switch the guard off: `status` and the dashboard would not show it.
-        return _with_mode(layer, None) if cached.file.mode == "watch" and not is_users else layer
+        return _with_mode(layer, mode=None) if cached.file.mode == "watch" and not is_users else layer
 
     def _read(self, path: str, bytes_max: int, stamp: _Stamp, previous: _CachedRuleFile | None) -> _CachedRuleFile:
         """Read a file, and parse it if its text has changed. After an error, keep the previous valid version."""

@@ -81,7 +81,7 @@ def _mask(value: Any, name: str = "") -> Any:
     elif isinstance(value, Event):
         value = replace(value, payload=msgspec.Raw(mask_payload(value.type, bytes(value.payload))))
     elif isinstance(value, msgspec.Raw):
-        value = msgspec.Raw(mask_payload("", bytes(value)))
+        value = msgspec.Raw(mask_payload("", bytes(value)))  # JSON without an event type
     elif isinstance(value, msgspec.Struct) and has_hint(_encode(value)):  # our own names of fields mean no secrets
         value = replace(value, **{field: _mask(member) for field, member in asdict(value).items()})
     return value

@@ -170,7 +170,7 @@ def _find_in(arguments: SecretArguments, words: Sequence[str], start: int) -> It
             unseen_options.discard(previous)
             yield index, 0
         elif previous in arguments.pairs:
-            yield from _second_of_pair(index, word, 0)
+            yield from _second_of_pair(index, word, start=0)
         elif arguments.after_name and _names_secret(previous):
             yield index, 0
         elif word.startswith("-"):

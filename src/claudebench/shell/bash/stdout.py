@@ -37,7 +37,7 @@ def piped_input(commands: Sequence[ShellCommand], source: IndexRange) -> Stdin:
     only if that stage is a single command such as `echo`.
     """
     if len(commands) != 1 or commands[0].program not in _PRINTS_TEXT:
-        return Stdin(None, source, unknown=True)
+        return Stdin(None, source, unknown=True)  # no certain text
     text = printed_text(commands[0])
     return Stdin(text if _is_certain(commands[0]) else None, source, unknown=True, likely=text)
 

@@ -200,9 +200,11 @@ WRAPPERS: dict[str, Wrapper] = {
     **_for_each("docker compose run, podman compose run", _container(entrypoint="--entrypoint")),
     **_for_each("docker-compose exec, podman-compose exec", _container()),
     **_for_each("docker-compose run, podman-compose run", _container(entrypoint="--entrypoint")),
-    **_for_each("kubectl exec, oc exec, oc rsh", _wrapper("-c -n -f --container --namespace", 1, double_dash=True)),
+    **_for_each(
+        "kubectl exec, oc exec, oc rsh", _wrapper("-c -n -f --container --namespace", skip=1, double_dash=True)
+    ),
     **_for_each("kubectl run, kubectl debug", _wrapper(double_dash=True, anywhere=True)),
-    **_for_each("lxc exec, aws-vault exec, direnv exec", _wrapper("--env --cwd --user", 1, double_dash=True)),
+    **_for_each("lxc exec, aws-vault exec, direnv exec", _wrapper("--env --cwd --user", skip=1, double_dash=True)),
     **_for_each("npx, pnpx, bunx, bun x", _wrapper(_NPX, code="-c --call", versioned=True)),
     **_for_each(
         "npm exec, npm x, pnpm exec, pnpm dlx, yarn dlx, yarn exec", _wrapper(_NPX, code="-c --call", versioned=True)

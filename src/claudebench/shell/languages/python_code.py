@@ -243,7 +243,7 @@ class _PythonReader:
             self.assigned.setdefault(node.arg, []).append(None)
         elif isinstance(node, ast.AugAssign | ast.withitem):
             target = node.target if isinstance(node, ast.AugAssign) else node.optional_vars
-            self._assign(target, None)
+            self._assign(target, value=None)
 
     def _assign(self, target: ast.expr | None, value: ast.expr | None) -> None:
         """Add a possible value to a variable. Unpacking gives unknown values, unless from a literal of equal length."""
@@ -357,7 +357,7 @@ class _PythonReader:
 
     def _single_texts(self, nodes: Sequence[ast.expr]) -> list[TextValue]:
         """Return one text for each expression, with None if it is unknown or has several possible values."""
-        return [self._single_text(node, 0) for node in nodes]
+        return [self._single_text(node, depth=0) for node in nodes]
 
     def _record_call(self, call: ast.Call) -> None:
         """Record the side effect of a call, if it is a known function."""
@@ -442,7 +442,11 @@ class _PythonReader:
             case ast.Call(
                 func=ast.Attribute(value=ast.Call(func=function, args=[path, *_]), attr="read" | "read_text")
             ):
-                return self._single_text(path, 0) if self.name(function) in (*_OPEN_FUNCTIONS, "pathlib.Path") else None
+                return (
+                    self._single_text(path, depth=0)
+                    if self.name(function) in (*_OPEN_FUNCTIONS, "pathlib.Path")
+                    else None
+                )
         return None
 
     def _run_program(self, call: ast.Call) -> None:
@@ -465,7 +469,7 @@ class _PythonReader:
         scope = self.effects.visitor.scope
         before = scope.directory
         if "cwd" in options:
-            scope.directory = resolve_directory(before, self._single_text(options["cwd"], 0) or UNKNOWN)
+            scope.directory = resolve_directory(before, self._single_text(options["cwd"], depth=0) or UNKNOWN)
         is_disabled = isinstance(shell, ast.Constant) and not shell.value
         if shell is not None and not is_disabled:
             self.effects.shell(words[0] if words else None)
@@ -476,7 +480,7 @@ class _PythonReader:
     def _stdin(self, options: Mapping[str | None, ast.expr]) -> Stdin | None:
         """Return the input that a `subprocess` call's `input=` or `stdin=` gives the program, or None without them."""
         if "input" in options:
-            text = self._single_text(options["input"], 0)
+            text = self._single_text(options["input"], depth=0)
             return Stdin(text, unknown=text is None)
         return Stdin(unknown=True) if "stdin" in options else None
 
@@ -487,13 +491,15 @@ class _PythonReader:
         if (arguments := self._script_arguments(node)) is not None:
             yield from arguments
         elif isinstance(node, ast.List | ast.Tuple):
-            yield from (None if isinstance(item, ast.Starred) else self._single_text(item, 0) for item in node.elts)
+            yield from (
+                None if isinstance(item, ast.Starred) else self._single_text(item, depth=0) for item in node.elts
+            )
         elif isinstance(node, ast.BinOp) and isinstance(node.left, ast.List):
             yield from (*self._words(node.left), *self._words(node.right))
         elif isinstance(node, ast.Call) and self.name(node.func) == "shlex.split" and node.args:
-            yield from _split(self._single_text(node.args[0], 0))
+            yield from _split(self._single_text(node.args[0], depth=0))
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "split":
-            yield from _split(None if node.args else self._single_text(node.func.value, 0))
+            yield from _split(None if node.args else self._single_text(node.func.value, depth=0))
         else:
             yield from self.texts(node)
 
@@ -519,7 +525,7 @@ class _PythonReader:
             )  # `args[1]` is only `argv[0]`
         else:
             words = list(self._words(args[1])) if len(args) > 1 else []
-            program = self._single_text(args[0], 0) if args else None
+            program = self._single_text(args[0], depth=0) if args else None
             self.effects.command([program or next(iter(words), None), *words[1:]])
 
 

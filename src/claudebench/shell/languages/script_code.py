@@ -132,7 +132,7 @@ def read_script(effects: SideEffects, code: str, language: str) -> None:
             starts_process = starts_process or match.lastgroup in _PROCESSES
             _report_call(effects, syntax, code, match)
         elif match.lastgroup in _DELETIONS and _is_passed(code, match, language):
-            effects.change("rm", None)
+            effects.change("rm", None)  # the path is unknown
     if syntax.backticks:
         for count, match in enumerate(_RUN_QUOTES.finditer(code)):
             if count > CODE_CALLS_MAX:

@@ -102,7 +102,7 @@ class SideEffects:
             wrapper_spans=self.interpreter.wrapper_spans,
         )
         add_command(self.visitor, command)
-        write_file(self.visitor.state, path, None)
+        write_file(self.visitor.state, path, text=None)
 
 
 def _word(text: TextValue) -> ExpandedWord:

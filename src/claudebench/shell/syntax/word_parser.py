@@ -276,7 +276,7 @@ class BashWordParser(ABC):
 
     def _read_parameter(self, start: int, *, quoted: bool) -> ParameterExpansion:
         """Read the rest of a `${...}` expansion whose `$` is at `start`."""
-        part = ParameterExpansion("", quoted, "")
+        part = ParameterExpansion("", quoted, "")  # `source` and `name` are set below
         if head := _PARAMETER.match(self.text, self.index):
             part.prefix = head["prefix"]
             part.name = head["name"] or ""

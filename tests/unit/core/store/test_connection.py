@@ -251,13 +251,13 @@ async def test_an_idle_connection_has_no_timer_until_the_next_call() -> None:
         assert protocol
         connection.idle.is_idle = True
         await eventually(lambda: protocol._timeout_handle is None)
-        connection.running._ticked_s -= 3_600
-        connection.running._clock = partial(float, monotonic())
+        connection.running_clock._ticked_s -= 3_600
+        connection.running_clock._clock = partial(float, monotonic())
 
         reply = connection.command("GET", "slow")
 
         assert not connection.is_silent(0)
-        connection.running._clock = monotonic
+        connection.running_clock._clock = monotonic
         await time_out(connection, reply)
 
 

@@ -23,7 +23,7 @@ class Argument(msgspec.Struct, frozen=True):
 
     option: str  # with its dash, or ""
     value: Value | None = None
-    splatted: bool = False
+    splatted: bool = False  # written as `@name`: the variable holds several arguments
 
     def words(self) -> list[tuple[str, Value]]:
         """Return the words that a program gets, each with the value that it comes from."""
@@ -40,8 +40,8 @@ class Parameters(msgspec.Struct, frozen=True):
     """The parameters of a cmdlet, in lower case."""
 
     positional: tuple[str, ...]
-    values: tuple[str, ...]
-    switches: tuple[str, ...]
+    values: tuple[str, ...]  # the names of parameters that take a value
+    switches: tuple[str, ...]  # the names of parameters that take none
 
     @classmethod
     def of(cls, positional: str, values: str = "", switches: str = "") -> Parameters:

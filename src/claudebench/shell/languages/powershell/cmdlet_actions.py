@@ -310,7 +310,7 @@ def evaluate(shell: PowerShellVisitor, bound: Bound) -> Value:
 def run_block(shell: PowerShellVisitor, bound: Bound) -> Value:
     """Visit the script block of `Invoke-Command`, `Start-Job` and similar cmdlets."""
     block = bound.get("scriptblock").block
-    arguments = [Argument("", Value((item,))) for item in bound.get("argumentlist", "args").items]
+    arguments = [Argument(option="", value=Value((item,))) for item in bound.get("argumentlist", "args").items]
     return shell.call(block, arguments, input=bound.piped) if block else UNKNOWN_VALUE
 
 

@@ -139,8 +139,12 @@ CMDLETS: dict[str, Cmdlet] = {
         ("set-location", "push-location"),
         Cmdlet(Parameters.of("path", "literalpath lp pspath stackname", "passthru"), actions.change_directory),
     ),
-    "pop-location": Cmdlet(Parameters.of("", "stackname", "passthru"), actions.pop_directory),
-    "get-location": Cmdlet(Parameters.of("", "psprovider psdrive stackname", "stack"), actions.get_location),
+    "pop-location": Cmdlet(
+        Parameters.of(positional="", values="stackname", switches="passthru"), actions.pop_directory
+    ),
+    "get-location": Cmdlet(
+        Parameters.of(positional="", values="psprovider psdrive stackname", switches="stack"), actions.get_location
+    ),
     "join-path": Cmdlet(Parameters.of("path childpath additionalchildpath", "credential", "resolve"), actions.join),
     "split-path": Cmdlet(
         Parameters.of(
@@ -150,16 +154,21 @@ CMDLETS: dict[str, Cmdlet] = {
         ),
         actions.split,
     ),
-    "new-temporaryfile": Cmdlet(Parameters.of(""), actions.temporary_file),
-    "write-output": Cmdlet(Parameters.of("inputobject", "", "noenumerate"), actions.print_text),
+    "new-temporaryfile": Cmdlet(Parameters.of(positional=""), actions.temporary_file),
+    "write-output": Cmdlet(
+        Parameters.of(positional="inputobject", values="", switches="noenumerate"), actions.print_text
+    ),
     **dict.fromkeys(
         ("write-host", "write-error", "write-warning", "write-verbose", "write-debug", "write-information"),
         Cmdlet(_OBJECT, actions.show),
     ),
-    "out-null": Cmdlet(Parameters.of("", "inputobject"), actions.discard),
+    "out-null": Cmdlet(Parameters.of(positional="", values="inputobject"), actions.discard),
     **dict.fromkeys(
         ("out-string", "out-host", "out-default"),
-        Cmdlet(Parameters.of("", "inputobject width", "stream nonewline paging"), actions.pass_through),
+        Cmdlet(
+            Parameters.of(positional="", values="inputobject width", switches="stream nonewline paging"),
+            actions.pass_through,
+        ),
     ),
     **dict.fromkeys(
         ("select-object", "sort-object", "get-unique"),

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 POWERSHELLS = ("pwsh", "powershell", "pwsh.exe", "powershell.exe", "pwsh-preview")
 _OPTIONS = Parameters.of(
-    "",
-    "command file encodedcommand ec executionpolicy ep ex workingdirectory wd windowstyle inputformat outputformat "
-    "version configurationname configurationfile custompipename psconsolefile settingsfile",
-    "noprofile nop noninteractive nologo noexit login interactive sta mta commandwithargs cwa",
+    positional="",
+    values="command file encodedcommand ec executionpolicy ep ex workingdirectory wd windowstyle inputformat "
+    "outputformat version configurationname configurationfile custompipename psconsolefile settingsfile",
+    switches="noprofile nop noninteractive nologo noexit login interactive sta mta commandwithargs cwa",
 )
 
 # PowerShell variables that agents put into double quotes, where bash expands them first: to nothing, or, for `$_` in
@@ -50,7 +50,9 @@ def visit_powershell(visitor: Visitor, code: str, command: CommandBuilder) -> No
             value_sources=command.value_sources,
         )
         scope = visitor.scope.copy()
-        nested = Visitor("", visitor.state, scope, visitor.grammar, nested=visitor.nested + 1, outer=outer)
+        nested = Visitor(
+            code="", state=visitor.state, scope=scope, grammar=visitor.grammar, nested=visitor.nested + 1, outer=outer
+        )
     PowerShellVisitor(nested).visit_text(code)
 
 

@@ -72,7 +72,7 @@ def parse_powershell(text: str) -> ScriptBlock:
         PowerShellSyntaxError: the script cannot be parsed.
     """
     parser = _Parser(text)
-    block = parser.script("")
+    block = parser.script(closer="")
     if parser.position < len(text):
         raise PowerShellSyntaxError
     return block
@@ -299,11 +299,11 @@ class _Parser(ExpressionParser):
                     expression = Statements((Pipeline((expression, self.redirecting(redirection["operator"]))),))
                 self.skip(BLANK)
             return expression
-        return self.command("")
+        return self.command(call="")
 
     def redirecting(self, operator: str) -> Command:
         """Parse a redirection's target, and return a nameless command that writes its input there."""
-        return Command("", (), (Redirection(operator, self.argument()),), "")
+        return Command(call="", elements=(), redirections=(Redirection(operator, self.argument()),), written="")
 
     # -- commands
 

@@ -85,7 +85,7 @@ class Command(msgspec.Struct, frozen=True):
     call: str  # the operator `&` or `.`, or ""
     elements: tuple[Expression | Option, ...]  # its name and arguments
     redirections: tuple[Redirection, ...]
-    written: str
+    written: str  # its source text
 
 
 class Pipeline(msgspec.Struct, frozen=True):

@@ -303,7 +303,9 @@ class PowerShellVisitor:
             else:
                 splatted = isinstance(element, Variable) and element.splatted
                 arguments.append(
-                    Argument("", self._argument_value(element, visit_blocks=visit_blocks), splatted=splatted)
+                    Argument(
+                        option="", value=self._argument_value(element, visit_blocks=visit_blocks), splatted=splatted
+                    )
                 )
         return arguments
 
