@@ -135,6 +135,7 @@ class QuestionStore:
 
         Raises:
             NotFound: there is no such question.
+            Unauthorized: the question belongs to another user.
         """
         return _parse_answer(*await self.connection.run(TAKE, origin.workspace, *origin.script_arguments, id_))
 
@@ -143,6 +144,7 @@ class QuestionStore:
 
         Raises:
             NotFound: there is none with this id.
+            Unauthorized: the question is for another user.
             Conflict: it needs no answer any more.
             LimitReached: 10,000 answers of the workspace are remembered, or 1,000 for this session.
         """
@@ -167,6 +169,7 @@ class QuestionStore:
 
         Raises:
             NotFound: there is none with this id.
+            Unauthorized: the answer covers another user's agents.
         """
         position, answer = await self.connection.change(REVOKE, origin, id_)
         return Change(position.decode(), model.RevokedAnswer(id_, _decode_answer(answer).covers))

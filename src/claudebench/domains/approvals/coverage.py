@@ -59,6 +59,7 @@ def find_coverage(
     by_all = f"{BY_ALL} of {member}" if member else BY_ALL
 
     def digest(*parts: object) -> str:
+        """Return the hash for one scope. An answer covers the calls that have the same hash."""
         return sha256(_encode((rule_id, kind, *parts)) + member.encode()).hexdigest()
 
     if kind == "shell":

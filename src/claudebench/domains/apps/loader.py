@@ -129,6 +129,7 @@ def _add_package(path: Path, source: str) -> str:
     """Make the top-level package of a file or package importable, and return the module name of `path`."""
     if not path.exists() or not (path.suffix == ".py" or (path / "__init__.py").is_file()):
         raise SettingsError(f"{source}: this is not a Python file or package; use a path such as ./notes/handlers.py")
+    # Climb to the outermost package, and collect the parts of the dotted module name.
     top = path
     parts = [path.stem]
     while (top.parent / "__init__.py").is_file():
@@ -136,6 +137,7 @@ def _add_package(path: Path, source: str) -> str:
         parts.insert(0, top.name)
     file = top / "__init__.py" if top.is_dir() else top
     _check_module(parts[0], source)
+    # Load the package from its file, unless Python already finds this very file under that name.
     installed = find_spec(parts[0])
     if installed is None:
         _import(lambda: _load_file(parts[0], file), source)

@@ -155,6 +155,7 @@ def _check_redis(name: str, tokens: list[LuaToken], index: int) -> None:
     command = first[0].text[1:-1].upper()
     if command not in KEY_COUNTS:
         raise ScriptError(f"{name}.lua: apps cannot call {command}")
+    # The command's first `count` arguments are keys, and each must belong to the app.
     count = KEY_COUNTS[command]
     if count == _ALL_ARGUMENTS:
         count = max(len(arguments), 1)

@@ -50,6 +50,7 @@ def isolate_command(command: CommandSpec) -> CommandSpec:
 
     @wraps(function)
     async def call(request: Any, *dependencies: Any) -> Any:
+        """Run the app's handler, and check that its result or error can be sent to the caller."""
         coroutine = _MonitoredCoroutine(function(request, *dependencies), command.name)  # type: ignore[arg-type]
         try:
             with continue_span():

@@ -81,6 +81,7 @@ def _bind_handler(
     """Return an event handler that passes `call` the event, and one argument for each of `types`."""
 
     async def handle(event: Event, delivery: Delivery) -> None:
+        """Call the app's subscriber in the current trace, choosing each further argument by its declared type."""
         arguments: list[Any] = []
         for type_ in types:
             if type_ is Delivery:

@@ -60,6 +60,7 @@ class AuditExporter:
             self._write_line(ExportHeader(FORMAT, workspace, chain.head, chain.key_ranges))
 
     def write(self, rows: list[AuditRow]) -> None:
+        """Append rows to the export, as CSV with the workspace in the first column, or as JSON lines."""
         for row in rows:
             if self._csv_writer:
                 self._csv_writer.writerow(
@@ -103,6 +104,7 @@ def _read_json_lines(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
         raise _invalid_line(file, number=1, reason=error) from None
 
     def rows() -> Iterator[AuditRow]:
+        """Yield the audit rows of the JSON lines that follow the header line."""
         for number, line in enumerate(file, 2):
             try:
                 yield _decode_row(line)
@@ -119,6 +121,7 @@ def _read_csv(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
     file.seek(0)
 
     def rows() -> Iterator[AuditRow]:
+        """Yield the audit rows of the CSV file, and raise at one that is malformed or from another workspace."""
         for number, line in enumerate(csv.DictReader(file), 2):
             has_columns = {*line, *CALLER_COLUMNS} == set(COLUMNS)
             is_truncated = None in line.values()

@@ -107,6 +107,7 @@ class AuditChainVerifier:
             self._previous_macs = ()
         elif row.seq <= self.last_seq:
             self._add_finding("inserted", row.seq, row.seq, f"the number {row.seq} is repeated or out of order")
+        # A change of the signing key means that the previous key was rotated out.
         if self._previous_key not in {"", row.key}:
             self._retired_keys.add(self._previous_key)
         self._previous_key = row.key
@@ -117,6 +118,7 @@ class AuditChainVerifier:
         else:
             macs = self._check_mac(secret, row)
         self.last_seq = max(self.last_seq, row.seq)
+        # The next row may be chained to this row's stored mac or, if that was altered, to an expected one.
         self._previous_macs = tuple(dict.fromkeys((row.mac, *macs)))
 
     def _accept_checkpoint(self, row: AuditRow) -> bool:
@@ -270,6 +272,7 @@ class AuditChainVerifier:
 
     def _head_findings(self) -> Iterator[AuditFinding]:
         """Compare the end of the chain with the head in the store, and yield the differences."""
+        # The head is the store's note of the newest row. It may lag behind the chain by up to AHEAD_MAX rows.
         if self.head is None:
             if self.last_seq > AHEAD_MAX:
                 yield AuditFinding("headless", seq=1, to=self.last_seq, message="the store has no head for this chain")

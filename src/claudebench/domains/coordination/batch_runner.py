@@ -148,11 +148,16 @@ class BatchStore:
     ) -> Change[None]:
         """Add items to a batch, and create it with the first ones.
 
+        The items run later with the rights of `caller`. If that is a member, `token_hash` is the hash of their current
+        token, so that the remaining items fail once it is revoked.
+
         Raises:
             Conflict: the batch exists with another method or other items, or earlier items are missing.
+            Unauthorized: the batch exists, and was created by another user or with another role.
             LimitReached: the workspace has too many batches, or too large ones.
         """
         texts = [_encode(item).decode() for item in new.items]
+        # The caller's idempotency key belongs to this request, not to the items, so it is not stored.
         stored = BatchCaller(caller.address, replace(caller.metadata, idempotency_key=""), caller.identity, token_hash)
         digest = sha256("\n".join(texts).encode()).hexdigest()[:32]  # tells a repeated call from other items
         position = await self.connection.change(

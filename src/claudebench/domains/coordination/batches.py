@@ -202,6 +202,7 @@ def _check_method(method: str | None, context: Context, runner: BatchRunner) -> 
 
 
 def _describe(stored: StoredBatch) -> Batch:
+    """Convert a stored batch to its form in API replies."""
     return Batch(
         batch_id=stored.id,
         state=stored.state,

@@ -60,6 +60,7 @@ class EtcdState:
         siblings = len(content) if isinstance(content, list) else 0
 
         def decide(stored: StateDocument | None, revision: int, _now_ms: int) -> Decision:
+            """Return the new document, its events and its version, if the stored one has the expected `version`."""
             current = _check_version(version, stored)
             if current["siblings"] and not siblings:
                 raise Conflict("several sites write this key; pass the name of yours as site")

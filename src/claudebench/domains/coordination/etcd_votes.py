@@ -131,6 +131,7 @@ class EtcdVotes:
 
 def _cast(decision: str, voter: str, value: str, vote: VoteDocument) -> Decision:
     """Count one voter. Return the new document, its events, and whether the voter's vote counts."""
+    # `missing` lists those who have yet to vote. Repeating an earlier vote succeeds and changes nothing.
     if voter not in vote["missing"]:
         previous_value = next((choice for choice, voters in vote["votes"].items() if voter in voters), None)
         if previous_value is None:
@@ -151,6 +152,7 @@ def _cast(decision: str, voter: str, value: str, vote: VoteDocument) -> Decision
         vote["state"] = "decided"
         vote["value"] = value
         return vote, [cast_event, _end_event(decision, vote, value=value)], True
+    # The vote is tied once the leading value cannot win even with all outstanding votes.
     best_possible = max(map(len, vote["votes"].values())) + len(vote["missing"])
     if best_possible < majority:
         vote["state"] = "tied"
@@ -172,7 +174,10 @@ def _is_overdue(vote: VoteDocument, now_ms: int) -> bool:
 
 
 def _end_event(decision: str, vote: VoteDocument, **extra_fields: str) -> tuple[str, str, object]:
-    """Return the type, subject and payload of the event for a vote that has just ended."""
+    """Return the type, subject and payload of the event for a vote that has just ended.
+
+    `extra_fields` are added to the payload, such as the winning `value`.
+    """
     payload = {"decision": decision, "votes": _vote_count(vote), "voters": vote["voters"], **extra_fields}
     return f"vote.{vote['state']}", decision, payload
 

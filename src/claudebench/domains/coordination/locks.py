@@ -209,12 +209,14 @@ class LockQueues:
         turn: asyncio.Future[None] = loop.create_future()
         place = queue.setdefault(instance, _PlaceInLine())
         place.calls.add(turn)
+        # This completes `turn` at once if no waiting instance is ahead in the line.
         _begin_first_turn(queue)
         try:
             with context.begin_wait(f"lock {lock}"):
                 await context.wait(turn, end_s - monotonic())
             yield turn.done() and not context.is_closed
         finally:
+            # Restart the timer that gives up the instance's place, and wake whoever is first in line now.
             place.calls.remove(turn)
             if place.end:
                 place.end.cancel()

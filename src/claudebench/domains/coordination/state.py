@@ -101,6 +101,7 @@ class StoreState:
         return decode_state(*await self.connection.read_confirmed(READ, workspace, given_ms, key))
 
     async def write(self, origin: Origin, key: str, version: int, content: Raw | list[SiteValue]) -> Change[int]:
+        """Write a value, or a list of the sites' values, if the key is still at `version`. Return the new version."""
         siblings = len(content) if isinstance(content, list) else 0
         position, new_version = await self.connection.change(
             WRITE, origin, key, version, msgspec.json.encode(content), siblings

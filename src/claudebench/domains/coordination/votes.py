@@ -177,6 +177,7 @@ class StoreVotes:
     async def vote(
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
+        """Vote for `value` as `origin.actor`. `electorate` and `deadline_ms` apply only if this opens the vote."""
         voters = msgspec.msgpack.encode(sorted(set(electorate)))
         position, voted, *state = await self.connection.change(
             VOTE, origin, decision, msgspec.json.encode(value), voters, deadline_ms

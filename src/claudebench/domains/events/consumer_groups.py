@@ -41,6 +41,7 @@ async def drop_group(
 ) -> model.ConsumerGroupDropResult:
     """Delete a consumer group that no server uses, with its cursors, dead letters and retries."""
     group = request.group
+    # The groups of the SQL record and of webhooks cannot be dropped here; the errors say what to do instead.
     if group in RESERVED_GROUPS:
         raise Conflict(RECORD_GROUP_HINT, group=group)
     if group.startswith(RESERVED_GROUP_PREFIX):

@@ -139,6 +139,7 @@ async def wait(
             logEnd=log_end,
         )
     with context.begin_wait("readers of the event log"):
+        # Poll at growing intervals until no reader is behind, then give the servers the remaining time.
         while behind and not context.is_closed:
             left_s = until_s - monotonic()
             if left_s <= 0:

@@ -232,6 +232,7 @@ def list_members(reports: Reports, servers: Mapping[str, ServerInfo]) -> list[Fl
 
 
 def _status(reached_by: list[str], missed_by: list[str]) -> ReachStatus:
+    """Return whether an instance is reachable, given the observers that did and did not reach it."""
     if reached_by and missed_by:
         return "disputed"
     if reached_by:

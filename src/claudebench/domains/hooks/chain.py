@@ -222,6 +222,7 @@ class HookChain:
                 return _add_warnings(decision, state)
             was_rewritten = _apply_decision(decision, state)
             if was_rewritten:
+                # The earlier links saw the call before this rewrite, which must not bypass their checks.
                 denial = await self._recheck(links[:index], state)
                 if denial:
                     return _add_warnings(denial, state)

@@ -461,6 +461,7 @@ def _decision_payload(
 
 
 def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -> requests.HookDecision:
+    """Convert a decision to the hook's reply. For `ask`, the reason is worded for the user's approval dialog."""
     reason = describe_for_dialog(decision) if decision.decision == "ask" else decision.reason
     return requests.HookDecision(
         allow=decision.allow,

@@ -100,4 +100,5 @@ class DecisionProjection:
         workspace: str,  # noqa: ARG002
         chunk: ProjectionChunk,  # noqa: ARG002
     ) -> tuple[list[RecordDifference], bool]:
+        """Report no differences, because the store keeps no decisions to compare the record with."""
         return [], False

@@ -130,6 +130,7 @@ class CallSaving:
         until_s = max(self.began_s + self.snapshots.wait_s, monotonic() + MIN_SEARCH_S)
 
         def find() -> dict[str, str]:
+            """Return the files whose uncommitted work the call destroys, as path -> committed blob id or ''."""
             from claudebench.undo.losses import find_uncommitted  # noqa: PLC0415 - it would delay the start
 
             # A user who has switched undo off does not want a question for each `rm scratch.txt`.

@@ -253,6 +253,7 @@ class PathLeases:
             if is_own:
                 position = change.position
             elif part.files:
+                # A subagent's id is its session's id, a dot and a suffix.
                 session = context.workspace, context.metadata.instance_id.partition(".")[0]
                 _remember(self._foreign_workspaces, session, {workspace, *self._foreign_workspaces.get(session, ())})
             if answer.denial:

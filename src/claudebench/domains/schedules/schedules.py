@@ -430,6 +430,7 @@ _NAME = {"name": "nightly"}
 
 
 def _schedule(**changes: Any) -> dict[str, Any]:
+    """Return a schedule for the API examples. `changes` add or replace fields, by their JSON names."""
     return {
         "name": "nightly",
         "state": "active",

@@ -64,6 +64,7 @@ class SessionRequest(NamedTuple):
         return TraceContext.of(self.who).encode()
 
     def with_clues(self, **clues: str) -> SessionRequest:
+        """Return a copy of the request in which the fields of `self.clues` named in `clues` are replaced."""
         return self._replace(clues=msgspec.structs.replace(self.clues, **clues))
 
     def without_instance(self) -> Session:

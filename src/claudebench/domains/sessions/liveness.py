@@ -55,6 +55,7 @@ class KnownSessions:
         return self._by_id.get((session_id, subagent_id))
 
     def add(self, session: Session, process: Process | None = None) -> KnownSession:
+        """Cache a session by its ids, and as the latest one of `process`. A full cache drops its oldest entry."""
         known = KnownSession(session, process)
         _add(self._by_id, (session.session_id, session.subagent_id), known, KNOWN_MAX)
         if process:

@@ -145,6 +145,7 @@ def _boot_id() -> str:
 
 
 def _read_with_psutil(pid: int) -> tuple[str, int, str] | None:
+    """Return a process's name, effective user id and start time, or None if it has ended or cannot be read."""
     import psutil  # noqa: PLC0415 - Linux does not need it, and importing it takes 15 ms
 
     try:

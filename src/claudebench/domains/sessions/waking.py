@@ -88,6 +88,7 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
             next_read_s = monotonic() + store.connection.idle.pause_s
         return latest
 
+    # Wait until the state differs from the one that the caller already knows.
     awaited = AwaitedState(
         subject="",
         types=RELEASES,

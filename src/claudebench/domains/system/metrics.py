@@ -189,6 +189,7 @@ class MetricsCollector:
         was_low = self.is_memory_low
         self.memory_bytes = int(fullest["used_memory"])
         self.memory_max_bytes = int(fullest.get("maxmemory", 0))
+        # The AOF is the append-only file in which the store persists its writes.
         self.has_aof = all(info.get("aof_enabled") == "1" for info in infos)
         self.is_aof_ok = all(
             info.get(f"aof_last_{kind}_status") != "err" for info in infos for kind in ("write", "bgrewrite")
@@ -202,6 +203,7 @@ class MetricsCollector:
         return self.memory_bytes / self.memory_max_bytes if self.memory_max_bytes else 0.0
 
     def memory_problem(self) -> str:
+        """Return a warning with a remedy if the store may evict keys or is almost full, otherwise ''."""
         if self.eviction_problem:
             return f"{self.eviction_problem.capitalize()}. {NO_EVICTION.capitalize()}."
         if not self.is_memory_low:
@@ -213,6 +215,7 @@ class MetricsCollector:
         )
 
     def idempotency_problem(self) -> str:
+        """Return a warning if any workspace has so many idempotency keys that they are deleted early, otherwise ''."""
         count = len(self.workspaces_with_too_many_keys)
         if not count:
             return ""
@@ -247,6 +250,7 @@ class MetricsCollector:
         return msgspec.msgpack.encode(self.measurements())
 
     def sockets(self) -> model.SocketMetrics:
+        """Return the numbers of open WebSocket and SSE connections, and the event feed's counters."""
         connections = self.sockets_open()
         feed = self.feed_stats
         return model.SocketMetrics(

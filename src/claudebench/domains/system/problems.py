@@ -125,6 +125,7 @@ class ProblemStore:
     connection: Connection
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
+        """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
         tasks, circuits, groups, pauses, asking, lost = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],

@@ -141,6 +141,7 @@ async def history(
 
 
 def _step(event: Event) -> model.SwitchStep:
+    """Convert an event of a component's switch between strategies to its form in API replies."""
     payload = _decode_switchover(event.payload)
     return model.SwitchStep(
         id=event.id,

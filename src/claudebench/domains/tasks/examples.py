@@ -20,7 +20,7 @@ CLAIMED = (REGISTER, CREATE, CLAIM)
 
 
 def example_task(**changes: Any) -> dict[str, Any]:
-    """Return a task with some changed fields; `at` is its `updatedAt`."""
+    """Return a task for the API examples. `changes` set fields by their JSON names; `at` is short for `updatedAt`."""
     return {
         "id": "t-1",
         "text": "Write the release notes",

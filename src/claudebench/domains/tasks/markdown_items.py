@@ -104,6 +104,7 @@ def find_items(markdown: str) -> list[ListItem]:
 
 
 def _parse_blocks(source: str) -> list[SyntaxTreeNode]:
+    """Return the top-level blocks of a Markdown text. Raise if its lists are too many or nested too deeply."""
     from markdown_it import MarkdownIt  # noqa: PLC0415 - would slow down each start of the server
     from markdown_it.tree import SyntaxTreeNode  # noqa: PLC0415
 
@@ -216,6 +217,7 @@ class BacklogReader:
                 if any(details) and not section.is_finished:
                     raise line_error(_line_number(node), "the item's first line names no task; write the task there")
                 continue
+            # The task's text is the title without its "(after: ...)" dependencies.
             text = " ".join(_AFTER.sub(" ", title).split())
             is_checked = bool(checkbox.strip("[ ]"))
             self._open_item = ListItem(

@@ -37,6 +37,7 @@ def read_list(markdown: str) -> tuple[list[ListItem], list[int]]:
     open_items = [item for item in items if not item.is_finished]
     _check_limits(open_items)
     _check_unique(open_items)
+    # Turn each item's "(after: ...)" references into dependencies. Finished items need not be waited for.
     index = ListItemIndex(items)
     for item in open_items:
         for reference in item.references:
@@ -49,6 +50,7 @@ def read_list(markdown: str) -> tuple[list[ListItem], list[int]]:
 
 
 def _check_limits(items: list[ListItem]) -> None:
+    """Raise InvalidParams if there are too many items or dependencies, or the texts are too long."""
     total_size = 0
     for count, item in enumerate(items, 1):
         if count > ITEMS_MAX or len(item.references) > DEPENDENCIES_MAX:
@@ -65,6 +67,7 @@ def _check_limits(items: list[ListItem]) -> None:
 
 
 def _check_unique(items: list[ListItem]) -> None:
+    """Raise InvalidParams if two items have the same text, ignoring case, spacing and emphasis."""
     first_lines: dict[str, int] = {}
     for item in items:
         first_line = first_lines.setdefault(comparable(item.text), item.line)

@@ -154,6 +154,7 @@ class TaskStore:
         return self.queue_max, self.priority_aging, _pack(task)
 
     async def create(self, origin: Origin, task: TaskToCreate) -> Change[model.Task]:
+        """Store a new task, and return it with the id that the store has assigned."""
         reply = await self.connection.change(CREATE, origin, *self.creation_arguments(task))
         position, n, row, traceparent = reply
         await self.connection.witness.reserve(origin.workspace, n)  # so that the id is not reused after a data loss
@@ -405,6 +406,7 @@ def _task_change(reply: list[Any]) -> Change[model.Task]:
 
 
 def _finish_change(n: int, reply: list[Any]) -> Change[model.TaskFinishResult]:
+    """Decode the reply of a script that ends an attempt at task number `n`."""
     position, status, finished_ms = reply
     result = model.TaskFinishResult(f"t-{n}", status.decode())
     if finished_ms:

@@ -149,6 +149,7 @@ def read_task(n: int, stored: StoredTask) -> Task:
     spec = decode_spec(stored.doc)
     state = decode_state(stored.row)
     task = make_task(n, spec, state)
+    # The remaining fields are stored separately, and override the values from the task's creation.
     if stored.text:
         task.text = _decode_text(stored.text)
     if stored.metadata:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create the trace reader, and answer the servers' requests for the traces in this server's memory."""
     servers = server[Servers]
     memory = TraceMemory(server[Tracer], servers.name)
     servers.handle(READ, memory.read)

@@ -146,6 +146,7 @@ def _event_key(workspace: str, position: str) -> str:
 
 
 def _describe_span(span: TraceSpan) -> str:
+    """Return a short note on a span: a subscriber's attempt if it is a retry, a webhook's HTTP status, or ''."""
     details = span.details
     match span.kind:
         case "subscriber":

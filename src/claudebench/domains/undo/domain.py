@@ -24,6 +24,7 @@ EXPIRE_EVERY_S = 86_400.0
 
 
 def _services(server: Services) -> Iterable[object]:
+    """Create the undo services, and connect them so that each tool call's changes are recorded when it ends."""
     settings = server.settings
     limits = UndoLimits(settings.undo_days, settings.undo_max_mb * 2**20)
     snapshots = Snapshots(

@@ -179,7 +179,8 @@ async def preview(
 ) -> model.UndoPlan:
     """Return what `undo.apply` would do with each file. Needs the operator token."""
     selection = await _build_selection(request, context, snapshots, checkouts)
-    # Without a fingerprint, nothing is changed.
+    # The "undo" request only plans here. It changes files only if it is also given the plan's fingerprint, a hash
+    # that this preview returns and `undo.apply` sends back to prove that the plan is still the same.
     return cast("model.UndoPlan", await snapshots.request("undo", selection))
 
 

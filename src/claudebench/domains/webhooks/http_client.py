@@ -51,6 +51,10 @@ class LimitedStream(httpcore2.AsyncNetworkStream):
         self._has_long_whitespace = False
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:  # noqa: ARG002, ASYNC109
+        """Read the response's next bytes. Raise NoResponse if the connection is closed or the size limit is reached.
+
+        A long run of whitespace would stall the HTTP parser, so the data is cut there and the next read fails.
+        """
         if self._has_long_whitespace:
             raise NoResponse("the response is not valid HTTP")
         if self._bytes_left == 0:

@@ -172,6 +172,11 @@ class WebhookStore:
 def _parse_webhook(  # noqa: PLR0917 - the order of the fields in the reply of LIST
     id_: str, doc: str, created: str, secret: str, former: str, former_ms: str, off: str, off_ms: str
 ) -> StoredWebhook:
+    """Decode a webhook's stored fields.
+
+    `former` is the secret before the last rotation, valid until `former_ms`. `off` and `off_ms` say why and when the
+    webhook was disabled, and are empty while it is enabled.
+    """
     reason = msgspec.json.decode(off, type=str) if off else ""
     return StoredWebhook(
         id=id_,
