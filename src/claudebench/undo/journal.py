@@ -224,7 +224,7 @@ class Journal:
         return self.run(query, (time(), workspace, agent, summary, b"\0".join(roots), running)).lastrowid or 0
 
     def update_call(self, call: int, **values: object) -> None:
-        """Set the given columns of a call."""
+        """Update the row of the call with the id `call`. `values` maps column names to their new values."""
         assignments = ", ".join(f"{column} = ?" for column in values)
         self.run(f"UPDATE calls SET {assignments} WHERE id = ?", (*values.values(), call))
 

@@ -259,6 +259,7 @@ class UndoPlanner:
             if target is None:
                 step.skip(self._describe_conflict(step))
                 return
+            # A result other than the old version means that a later change was merged into it.
             if target != change.old:
                 step.action = "merge"
                 if author := self._journal.find_last_author(step.path, ignored_calls=self._calls):
@@ -422,6 +423,7 @@ class UndoPlanner:
 
     def _plan_directories(self, writes: list[FileStep]) -> None:
         """Add steps for missing parent directories. Skip steps that have no parent or remove a non-empty directory."""
+        # Recreate each missing parent with its last known mode. Steps inside .git are not shown to the user.
         needed_directories = {os.path.dirname(step.path) for step in writes if step.target != ABSENT}
         for path in needed_directories - self._steps.keys():
             if not is_real_directory(path) and self._find_current_version(path) == ABSENT:

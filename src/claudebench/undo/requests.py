@@ -130,12 +130,14 @@ class UndoRequests:
                 self.background.append(scan)
                 break
             yield
+        # After a late scan, the user's earlier changes may look like the call's.
         if monotonic() > until_s:
             call.is_sure = False
             problem = TOO_SLOW
         else:
             problem = self._find_snapshot_problem(call)
 
+        # The running call is stored too, so that the next snapshot process can recover it if this one is killed.
         state = msgspec.msgpack.encode((token, call))
         call.id = self._journal.add_call(start.workspace, start.agent, start.summary, call.roots, running=state)
         if problem:

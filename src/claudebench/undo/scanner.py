@@ -181,6 +181,7 @@ class Scanner:
 
         An unchanged file that is not saved yet is saved only while less than `share` of the size limit is used.
         """
+        # Only roots, and the entries of directories whose contents the journal lists, are tracked.
         parent = self._journal.get(os.path.dirname(path)).version
         is_tracked = path in self.roots or (parent.is_directory and parent.content == LISTED)
         if self._is_ignored(path) or not is_tracked:
@@ -193,6 +194,7 @@ class Scanner:
         if status and stat.S_ISDIR(status.st_mode):
             return self._update_directory(path, status.st_mode, old)
         if not status or _signature(status) != signature:
+            # The file is new, changed or deleted. One that already has a saved copy may use more of the size limit.
             changed_file_share = CHANGE_SHARE if old.is_copied else max(share, NEW_FILE_SHARE)
             self._update_file(path, status, old, changed_file_share)
         elif old.content == UNSAVED and self._journal.has_room(share):

@@ -137,6 +137,8 @@ class Snapshots:
     async def request(self, name: str, *arguments: object, **options: object) -> Any:
         """Run the `UndoRequests` method `name` in the snapshot process, and return its result or raise its error.
 
+        `arguments` and `options` are the method's positional and keyword arguments.
+
         Raises:
             Unavailable: the process has ended, or too many requests wait.
         """
@@ -168,7 +170,10 @@ class Snapshots:
             self._fail_waiting()
 
     def _send(self, name: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
-        """Send a request, or queue it until the process starts. The returned future's result may be an error object."""
+        """Send a request, or queue it until the process starts. The returned future's result may be an error object.
+
+        The process calls the `UndoRequests` method `name` with `arguments` and the keyword arguments `options`.
+        """
         if not self._is_active or len(self._unanswered) >= WAITING_MAX:
             raise Unavailable("the snapshot process is busy; repeat the call", reason="undo")
         request_id = next(self._request_ids)
@@ -186,13 +191,18 @@ class Snapshots:
             await self.request("prepare", workspace, directory)
 
     def _end(self, call: OpenCall, **options: float) -> None:
-        """Remove a call from the open calls, and start the scan for its changes."""
+        """Remove a call from the open calls, and start the scan for its changes in the background.
+
+        `options` are `has_run`, `is_late` and `since_s` of `UndoRequests.end`. They decide which changes count as the
+        call's.
+        """
         owner = (call.start.workspace, call.start.agent)
         calls = self._open_calls[owner]
         calls.remove(call)
         if not calls:
             del self._open_calls[owner]
         assert call.timer
+        # The timer would end the call a second time after CALL_MAX_S.
         call.timer.cancel()
         self._start_task(self.on_end(call.start, self._scan_after(call, options)))
 

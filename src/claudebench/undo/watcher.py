@@ -37,6 +37,7 @@ class TreeWatcher:
     _mask: int
 
     def __init__(self) -> None:
+        """Set up inotify with a share of the user's watch limit. Where it is unavailable, nothing is watched."""
         self._directories: dict[int, bytes] = {}  # by watch descriptor
         self._roots: dict[bytes, WatchedTree] = {}
         self._too_large: set[bytes] = set()  # trees that have reached the limit of watches
