@@ -94,6 +94,7 @@ def describe_parts(folder: Path) -> list[BackupPart]:
 
 
 def _describe_part(path: Path) -> BackupPart:
+    """Return a file's entry for the backup's manifest: its name, size and SHA-256 checksum."""
     digest = sha256()
     size = 0
     with path.open("rb") as file:

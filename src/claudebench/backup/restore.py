@@ -223,6 +223,7 @@ async def _restore_external(new_dir: Path, settings: Settings, undo: AsyncExitSt
 
 
 async def _undo_rows(url: str) -> None:
+    """Delete the rows that a failed restore has written to the database at `url`."""
     try:
         await delete_rows(url)
     except ClaudeBenchError as error:
@@ -232,6 +233,7 @@ async def _undo_rows(url: str) -> None:
 
 
 async def _undo_keys(address: StoreAddress) -> None:
+    """Delete the keys that a failed restore has written to the external store."""
     try:
         async with open_connection(address) as connection:
             await delete_keys(connection)

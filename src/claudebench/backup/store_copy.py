@@ -97,6 +97,7 @@ async def _save_snapshot(connection: Connection, data_dir: Path, folder: Path) -
 
 
 def _move_file(source: Path, target: Path) -> None:
+    """Move a file, and make it private to its owner. Across file systems it is copied, and the source remains."""
     try:
         source.replace(target)
     except OSError:  # the target is on another file system

@@ -155,6 +155,7 @@ async def _open_source(settings: Settings) -> AsyncIterator[BackupSource]:
         if joined := find_membership():
             raise SettingsError(f"{data_dir.path} has no data; the server {joined.url} is backed up by its owner")
         raise SettingsError(f"{data_dir.path} has no data; choose another directory with --data-dir")
+    # No server is running. Lock the data directory, so that none starts while the backup uses its store.
     with data_dir:
         store = EmbeddedStore(data_dir)
         await store.start()
