@@ -84,6 +84,7 @@ def _search_upwards(path: str) -> Repository | None:
         if git_directory := find_git_directory(folder):
             main_directory = _local_identity(git_directory)
             address = _read_origin(git_directory)
+            # Clones of one origin share an identity. Without an origin, the local path identifies the repository.
             identity = _canonical_address(address) or main_directory
             return Repository(identity, main_directory, root=folder, project_file=project_file, address=address)
     if not project_file:
