@@ -97,6 +97,7 @@ class PeerLink:
     """
 
     def __init__(self, end: socket.socket, server: HttpServer) -> None:
+        """Start receiving on `end`, this side of a socket to another server process, and report readiness on it."""
         self._socket = end
         self._create_protocol = server.create_protocol
         self._loop = asyncio.get_running_loop()
@@ -217,6 +218,7 @@ class ProcessGroup:
             await asyncio.wait((ended, channel.ready), return_when=asyncio.FIRST_COMPLETED)
             self._round_robin.append(channel)
             cleanup.callback(self._round_robin.remove, channel)
+            # The server has started once all of its processes are ready.
             if len(self._round_robin) == self._app.settings.processes and not ended.done():
                 self._finish_start()
             message = f"process {process.pid} of the server has ended with the code {await ended}"

@@ -57,6 +57,7 @@ class ServerRecord:
         *,
         may_project: bool = True,
     ) -> None:
+        """Create the writers of the SQL record and the audit log, unless there is no database `address`."""
         self._services = services
         self._may_project = may_project
         self.projector: Projector | None = None
@@ -99,6 +100,7 @@ class ServerRecord:
             workspaces.on_foreign_change = self.projector.notify_change
             self._services[Servers].handle(HURRY_TOPIC, partial(_hurry, self.projector))
         if not (self.projector and self.audit_writer):
+            # Without a SQL record, the event log need not keep events for it.
             await self._release_log(workspaces)
             return
         await self.audit_writer.check_keys()

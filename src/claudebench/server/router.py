@@ -114,6 +114,7 @@ class RequestRouter:
                 raise NotFound(f"no resource at {path[:100]}")
         elif path == updates.PATH:
             viewer = self._page_request(request, workspace, path).identity
+            # All of a viewer's open pages share one feed.
             feed = self._update_feeds.setdefault(viewer, updates.UpdateFeed(self._app, viewer))
             await feed.answer(request, self._streams)
             return
@@ -198,6 +199,7 @@ class RequestRouter:
             return await hooks.answer(adapter, sender, headers, body, grant_access, watches=self._file_watches)
         if path in GET_PATHS:
             raise _not_allowed(path, "GET, HEAD")
+        # Raise Unavailable if the server is still starting, or is too old for the store.
         self._ready_app()
         if path == "/rpc":
             return await jsonrpc.answer(await body_reader.read(request), grant_access, headers)
@@ -205,10 +207,12 @@ class RequestRouter:
             return await mcp.answer(await body_reader.read(request), grant_access, headers)
         if not rest.is_command_path(path):
             raise NotFound(f"no resource at {path[:100]}")
+        # The URL's prefix before the command's path.
         root = request.path[: -len(path)]
         return await rest.answer(path, root, headers, await body_reader.read(request), grant_access)
 
     async def _answer_page(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+        """Return a dashboard page, or a page that refuses access if the request is not authorised."""
         from claudebench.server.dashboard import routes  # noqa: PLC0415 - imports Jinja2 on first use
 
         try:
@@ -248,6 +252,7 @@ class RequestRouter:
         if path == "/health" and request.query == b"live":
             return self._answer_alive(request)
         if path == "/login" and request.method == "GET":
+            # Raise Unavailable if the server is still starting, or is too old for the store.
             self._ready_app()
             return await self._access_control.log_in(request)
         if path.startswith(assets.PREFIX):

@@ -83,6 +83,7 @@ class LogStream:
 
 
 def _redirect_to(path: Path) -> None:
+    """Append this process's stdout and stderr to a file from now on."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     for stream in (sys.stdout, sys.stderr):
         stream.flush()

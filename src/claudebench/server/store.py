@@ -65,6 +65,7 @@ class ServerStore:
     halts_file: Path | None  # where the main process keeps a copy of the halts
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
+        # Register the configured tokens as secrets, so that they are masked wherever they appear.
         OWN_TOKENS.update((settings.token or "").split())
         self._settings = settings
         self._data_dir = data_dir
@@ -86,10 +87,12 @@ class ServerStore:
             create_connection, address, timeout_s=timeouts.store_reply_s, silence_max_s=timeouts.store_silence_s
         )
         self.connection = connect(scripts, confirm_replicas=self._settings.confirm_replicas)
+        # Reads that wait for events get a connection of their own, except in a cluster.
         self.blocking = self.connection if self.connection.is_cluster else connect(stream.SCRIPTS)
         self.connection.idle.pause_s = timeouts.idle_pause_s
         self.blocking.idle = self.connection.idle
         if not self._settings.redis_url:
+            # The embedded store writes to this machine's disk. If that fills up, the reserved space is freed.
             reserve = self._embedded.reserve if self._embedded else self.reserve
             self.connection.is_disk_low = lambda: reserve.is_low
             self.connection.on_full_disk = reserve.release

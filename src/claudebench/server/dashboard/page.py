@@ -107,7 +107,10 @@ class PageRequest:
         return "/" + self.path.split("/")[1]
 
     def url(self, path: str, **params: object) -> str:
-        """Return the URL of a page that covers the same workspaces. Empty parameters are left out."""
+        """Return the URL of a page that covers the same workspaces. Empty parameters are left out.
+
+        `params` become the query string.
+        """
         query = urlencode({name: value for name, value in params.items() if str(value)})
         return f"{self.root}{path}{'?' if query else ''}{query}"
 
@@ -125,11 +128,17 @@ class PageRequest:
         return await mask_copy(result, command)
 
     async def read_all(self, command: str, **params: Any) -> Any:
-        """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page."""
+        """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page.
+
+        `params` are the command's other parameters, under their API names.
+        """
         return await self.read(command, allWorkspaces=not self.workspace, **params)
 
     async def read_each(self, command: str, **params: Any) -> dict[str, Any]:
-        """Return the result of a command in each workspace of the page."""
+        """Return the result of a command in each workspace of the page.
+
+        `params` are the command's parameters, under their API names.
+        """
         names = await self.workspaces()
         results = await asyncio.gather(*(self.read(command, name, **params) for name in names))
         return dict(zip(names, results, strict=True))
@@ -151,6 +160,7 @@ async def read_record(page: PageRequest, command: str, workspace: str, **params:
     """Return the result of a query that accepts `after`, with all changes up to now.
 
     Returns None if the server has no SQL record, or the record does not answer or is further behind than WAIT_MS.
+    `params` are the query's other parameters, under their API names.
     """
     if page.app.services[RecordQueries].projector is None:
         return None
@@ -188,6 +198,7 @@ async def read_saved_calls(page: PageRequest, workspace: str, target: str) -> Sa
     if (workspace, target) not in cache:
         cache[workspace, target] = asyncio.create_task(read())
     reading = cache[workspace, target]
+    # Do not delay the page for a slow read. It continues in the cache, for a later request.
     await asyncio.wait([reading], timeout=WAIT_MS / 1000)
     if not reading.done():
         return SavedCallsSection(workspace, target, calls=None, at_ms=0)

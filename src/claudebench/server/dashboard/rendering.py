@@ -103,6 +103,7 @@ def error_page(error: ClaudeBenchError) -> PageContent:
 
 @cache
 def _environment() -> Environment:
+    """Return the Jinja environment, with the functions and filters that the dashboard's templates use."""
     loader = FileSystemLoader(Path(__file__).parent / "templates")
     environment = Environment(
         loader=loader,

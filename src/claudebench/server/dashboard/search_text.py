@@ -24,6 +24,7 @@ class SearchText:
     hint: str = ""
 
     def __str__(self) -> str:
+        """Return the search as a user would type it: `name:value` filters, then the free text."""
         parts = []
         for name, value in self.fields.items():
             if " " in value:
@@ -35,7 +36,7 @@ class SearchText:
         return " ".join(parts)
 
     def replace(self, **fields: str) -> SearchText:
-        """Return a search with other values; '' removes a field."""
+        """Return a search with other values; '' removes a field. `fields` are the `name:value` filters to set."""
         return SearchText(self.fields | fields, self.words)
 
 

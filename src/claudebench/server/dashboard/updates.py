@@ -145,6 +145,7 @@ class UpdateFeed:
         return True
 
     def _send(self, **fields: Any) -> None:
+        """Send an `Update` with the current time and these `fields` to all of the viewer's open streams."""
         update = Update(_now_ms(), **fields)
         for stream in list(self._streams):
             stream.write(update)

@@ -71,6 +71,7 @@ class Maintenance:
         await every(EVERY_S, self.metrics.poll_store, partial(self.connection.idle.sleep, idle_s=IDLE_EVERY_S))
 
     async def _check_schema_version(self) -> None:
+        """Detect whether a newer server has upgraded the store. If so, this server refuses commands from now on."""
         self.newer_schema_version = await find_newer_version(self.connection)
         if self.newer_schema_version:
             log.critical(

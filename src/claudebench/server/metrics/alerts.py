@@ -200,6 +200,7 @@ groups:
 
 
 def _rule(alert: Alert) -> str:
+    """Return an alert as an entry of a Prometheus rules file, in indented YAML."""
     condition = alert.condition.replace("\n", "\n" + " " * 10)
     return f"""\
       - alert: {alert.name}

@@ -228,6 +228,7 @@ def _datasource_choice() -> Json:
 
 
 def _fleet_choice() -> Json:
+    """Return the Grafana variable with which the viewer selects a fleet by its Prometheus `job` label."""
     query = "label_values(claudebench_store_up, job)"
     return {
         "type": "query",

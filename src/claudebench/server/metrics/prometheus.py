@@ -186,6 +186,7 @@ def _measure(app: App, connections: ConnectionsByKind) -> MetricSamples:
 
 
 def _add_tasks(samples: MetricSamples, app: App) -> None:
+    """Add the numbers of tasks and instances, and the backlog of the queues and workspaces where it is largest."""
     totals = app.backlog.totals()
     for status in ("pending", "in_progress", "completed", "failed", "cancelled"):
         samples.add(catalogue.TASKS, totals[status], status)
@@ -206,6 +207,7 @@ def _add_tasks(samples: MetricSamples, app: App) -> None:
 
 
 def _add_agents(samples: MetricSamples, app: App) -> None:
+    """Add the metrics of agent sessions, approvals, file leases and halts, across all workspaces."""
     counts = [backlog.sessions for backlog in app.backlog.measured.values()]
     for state in ("working", "idle", "silent", "waiting"):
         samples.add(catalogue.AGENTS, sum(getattr(count, state) for count in counts), state)
@@ -246,6 +248,7 @@ def _add_groups(samples: MetricSamples, app: App) -> None:
 
 
 def _add_store(samples: MetricSamples, app: App) -> None:
+    """Add the store's memory use, the health of its append-only file, and the number of servers that share it."""
     collector = app.services[MetricsCollector]
     samples.add(catalogue.STORE_MEMORY, collector.memory_bytes)
     samples.add(catalogue.STORE_MEMORY_MAX, collector.memory_max_bytes)
@@ -261,6 +264,7 @@ def _add_commands(samples: MetricSamples, app: App) -> None:
         if not instrument.latency.count:
             continue
         samples.add_histogram(catalogue.COMMAND_DURATION, instrument.latency, instrument.name, instrument.pattern)
+        # `SERVER_ERRORS` and `NO_REFUSALS` hold zeros, so that these series exist before their first increase.
         for code, count in (SERVER_ERRORS | instrument.errors).items():
             samples.add(catalogue.COMMAND_ERRORS, count, instrument.name, instrument.pattern, str(code))
         for reason, count in (NO_REFUSALS | bound.enforcer.refusals.reasons).items():
@@ -281,6 +285,7 @@ def _add_commands(samples: MetricSamples, app: App) -> None:
 
 
 def _add_circuits(samples: MetricSamples, service: ResilienceService) -> None:
+    """Add a sample for each circuit breaker that is not closed, up to `CIRCUITS_SHOWN`."""
     not_closed = (
         (name, circuit.state, workspace)
         for workspace, active in service.workspaces.items()
@@ -292,6 +297,7 @@ def _add_circuits(samples: MetricSamples, service: ResilienceService) -> None:
 
 
 def _add_subscribers(samples: MetricSamples, service: SubscriberService) -> None:
+    """Add the metrics of event delivery: each subscriber's outcomes, each strategy's use and latency, and losses."""
     for subscription in service.subscriptions:
         samples.add(catalogue.SUBSCRIBER_HANDLED, subscription.stats.handled, subscription.group)
         samples.add(catalogue.SUBSCRIBER_FAILED, subscription.stats.failed, subscription.group)
@@ -317,6 +323,7 @@ def _add_webhooks(samples: MetricSamples, app: App) -> None:
 
 
 def _add_connections(samples: MetricSamples, app: App, connections: ConnectionsByKind) -> None:
+    """Add the used share of each connection limit, and the metrics of WebSocket and SSE event feeds."""
     for kind, open_connections in connections.items():
         samples.add(catalogue.CONNECTIONS_USED, round(open_connections.used_share, 3), kind)
     stats = app.services[MetricsCollector].sockets()
@@ -328,6 +335,7 @@ def _add_connections(samples: MetricSamples, app: App, connections: ConnectionsB
 
 
 def _add_views(samples: MetricSamples, app: App) -> None:
+    """Add each derived view's lag and allowed lag, and the progress of copying events to the SQL record."""
     for view, lag_s, _ in measure_views(app):
         samples.add(catalogue.VIEW_LAG, round(lag_s, 3), view.name)
         samples.add(catalogue.VIEW_BOUND, view.bound_s, view.name)
@@ -338,6 +346,7 @@ def _add_views(samples: MetricSamples, app: App) -> None:
 
 
 def _add_store_connection(samples: MetricSamples, app: App) -> None:
+    """Add the store connection's state and Lua script latencies, and the store's disk metrics if they are known."""
     connection = app.services.connection
     samples.add(catalogue.STORE_UP, int(connection.is_up))
     samples.add(catalogue.STORE_CALLS_WAITING, connection.waiting_calls)
@@ -351,6 +360,7 @@ def _add_store_connection(samples: MetricSamples, app: App) -> None:
 
 
 def _add_server(samples: MetricSamples, app: App) -> None:
+    """Add each service's health, the number of workspaces that this server leads, and the counts of trace spans."""
     samples.add(catalogue.SERVICE_UP, int(app.services.connection.is_up), "redis")
     for name, problem in app.services[MetricsCollector].problems().items():
         samples.add(catalogue.SERVICE_UP, int(not problem), name)

@@ -289,6 +289,7 @@ def host_name(host: str) -> str:
 
 
 def _is_address(name: str) -> bool:
+    """Return whether a host name is a literal IPv4 or IPv6 address."""
     try:
         ip_address(name)
     except ValueError:

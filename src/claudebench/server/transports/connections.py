@@ -90,6 +90,8 @@ class HttpConnections:
         elif not busy and connection in self._busy:
             self._busy.remove(connection)
             self._idle[connection] = None
+        # Publish this process's count, because `check_limit` applies one limit to the sum over all server processes.
+        # Connections that wait for a task are subtracted, because they have a separate limit.
         self._busy_by_process[self._slot] = len(self._busy) - len(self._waiting)
 
     def remove(self, connection: HttpConnection) -> None:
@@ -194,6 +196,7 @@ class StreamConnections:
 
 
 async def _close_when_idle(connection: StreamConnection) -> None:
+    """Close a connection for shutdown once its running commands finish, or after `DRAIN_WITHIN_S` at the latest."""
     try:
         async with asyncio.timeout(DRAIN_WITHIN_S):
             await connection.wait_until_idle()

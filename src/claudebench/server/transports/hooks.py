@@ -101,6 +101,7 @@ def _error_answer(adapter: Adapter, event: Any, error: ClaudeBenchError) -> Json
 
 
 def _parse_event(body: bytes) -> Json:
+    """Decode a hook event. Raise ParseError unless it is a JSON object within the limits on nesting and values."""
     envelope.check_body(body)
     try:
         event = _decode(body)

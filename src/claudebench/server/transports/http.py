@@ -165,6 +165,7 @@ class BodyReader:
     async def _read_parts(self, request: HttpRequest) -> bytes:
         """Collect a body as it arrives. Until it is complete, its bytes count towards the limit for all bodies."""
         body = bytearray()
+        # With this header, the client sends its body only after a `100 Continue` response, which is sent once.
         send_continue = request.headers.get(b"expect", b"").lower() == b"100-continue"
         try:
             while True:

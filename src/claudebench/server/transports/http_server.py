@@ -151,14 +151,17 @@ class HttpProtocol(asyncio.Protocol):
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserUpgrade as upgrade:
+                # The parser stops after the headers of a request that offers another protocol, such as WebSocket.
                 head_end = upgrade.args[0]
                 self._parse_upgrade(self._parser, data[head_end:])
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            # The parser wraps the exceptions that our callbacks raise.
             cause = error.__context__
             self._refuse(cause.message if isinstance(cause, Refused) else f"the request is not valid HTTP: {error}")
         else:
             if self._pending_bytes > HEAD_BYTES_MAX:
                 self._refuse(f"the headers exceed {HEAD_BYTES_MAX} bytes")
+        # Start or wake the oldest request's handler, and update the timeout.
         self._advance()
 
     def pause_writing(self) -> None:

@@ -68,6 +68,7 @@ def _single_response(message: RpcReply) -> HttpResponse:
 
 
 def _has_valid_text(body: bytes) -> bool:
+    """Return whether a JSON body is free of NUL characters, lone surrogates and duplicate keys."""
     try:
         envelope.check_text(body)
     except ClaudeBenchError:
@@ -208,6 +209,7 @@ async def _run_request(
         if full:
             raise LimitReached("the response to this batch is full; send the remaining requests again", reason="answer")
         if not is_checked:
+            # Reject NUL characters, lone surrogates and duplicate keys.
             envelope.check_text(bytes(body))
         caller = await find_caller(access, request.method, request.metadata, "jsonrpc", headers)
         if turn:

@@ -186,6 +186,7 @@ def parse_message(text: bytes) -> ClientMessage | BareRequest:
 
 
 def _translate_legacy(message: _LegacyMessage) -> ClientMessage | BareRequest:
+    """Convert a WebSocket message in the legacy format, which has an `action` field, to its current equivalent."""
     if message.action == "subscribe":
         return Subscribe(message.events)
     if message.action == "unsubscribe":

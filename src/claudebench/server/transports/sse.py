@@ -118,6 +118,7 @@ class SseConnection:
         await asyncio.wait((self._stream.closed,))
 
     def stop_listening(self) -> None:
+        """Stop everything that writes to the stream: the drain callback, keep-alives and the event feed."""
         self._stream.on_drain = None
         if self._keep_alive_timer:
             self._keep_alive_timer.cancel()

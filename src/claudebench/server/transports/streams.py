@@ -41,6 +41,7 @@ class OpenStream(asyncio.Protocol):
     """
 
     def __init__(self, request: HttpRequest) -> None:
+        """Take over the request's socket, to which the HTTP timeouts and limits then no longer apply."""
         self.is_full = False
         self.on_drain: Callable[[], None] | None = None
         self.closed = request.connection.closed

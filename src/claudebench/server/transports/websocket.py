@@ -159,6 +159,7 @@ class WebSocketConnection:
             self._listener.resume()
 
     async def _handle_message(self, message: bytes) -> None:
+        """Handle one client message. A command runs in the background, so that it does not block later messages."""
         match messages.parse_message(message):
             case messages.Subscribe(patterns, after):
                 await self._subscribe(patterns, after or "")

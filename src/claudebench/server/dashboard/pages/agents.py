@@ -67,6 +67,7 @@ async def read_agents(page: PageRequest) -> PageContent:
     )
     usage = await page.read_all("usage.list", by=["workspace", "session"])
     shown = [row for row in [*rows, *workers] if _matches(row, text, leases.leases)]
+    # The halts that apply to all members or to the viewer.
     user_halts = [halt for halt in halts.halts if not halt.member or halt.member == page.identity.member]
     values = {
         "awaited": _find_waiting(rows),

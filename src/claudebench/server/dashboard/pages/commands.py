@@ -107,6 +107,7 @@ def _kind(schema: Schema) -> Literal["text", "long", "number", "checkbox", "choi
 
 
 def _format_default(value: Any) -> str:
+    """Return a parameter's default value as text, or '' if it is missing or empty."""
     if value in (None, "", [], {}):
         return ""
     if isinstance(value, str):

@@ -81,6 +81,7 @@ def describe_event(event: Event, catalogue: Catalogue, task_text: str) -> EventT
         verb = f"Undid {payload['target']} in" if "target" in payload else "Changed"
         files = count_noun(payload["files"], "file") if payload["files"] else "the history of git"
         return EventText(f"{verb} {files}. To undo it:", f"claudebench undo {event.subject}")
+    # Show a task's event with the task's text, and any other with its type's description from the catalogue.
     is_about_task = event.type.startswith("task.")
     code = "" if is_about_task else _describe_first_field(payload, CODE_FIELDS)
     detail = "" if code else _describe_first_field(payload, TEXT_FIELDS)
@@ -377,6 +378,7 @@ def _filters(search: SearchText, kind: str) -> dict[str, Any]:
 
 
 async def _describe(page: PageRequest, events: list[WorkspaceEvent]) -> list[EventRow]:
+    """Return a row for each event, with a description that uses the text of the event's task."""
     texts = await _read_task_texts(page, events)
     catalogue = page.app.services[EventLog].catalogue
     return [
@@ -396,7 +398,10 @@ async def _read_task_texts(page: PageRequest, events: list[WorkspaceEvent]) -> d
 
 
 def _url(page: PageRequest, **changes: str) -> str:
-    """Return the path of the page with other parameters; '' removes one."""
+    """Return the path of the page with other parameters; '' removes one.
+
+    `changes` are query parameters that override the current ones.
+    """
     current = {name: page.query[name] for name in ("q", "kind", "before", "archived") if page.query.get(name)}
     return page.url("/events", **(current | changes))
 

@@ -50,6 +50,7 @@ async def read_go_to(page: PageRequest) -> PageContent:
 
 
 async def _find_agents(page: PageRequest, text: str) -> list[Match]:
+    """Return links to the sessions whose name or workspace matches the search text."""
     matches = [
         Match(
             icon="agents",
@@ -89,6 +90,7 @@ def _task_match(page: PageRequest, workspace: str, task: Task) -> Match:
 
 
 async def _find_repositories(page: PageRequest, text: str) -> list[Match]:
+    """Return links to the workspaces whose name matches the search text."""
     names = await page.all_workspaces()
     matches = [
         Match("bench", short, f"/w/{name}/")

@@ -106,6 +106,7 @@ def _describe_services(health: Health) -> list[HealthRow]:
 
 
 def _rows(checks: dict[str, InstallationCheck], names: Iterable[str]) -> list[HealthRow]:
+    """Return a table row for each of the named checks that has a result, in the order of `names`."""
     selected = (checks[name] for name in names if name in checks)
     return [
         HealthRow(

@@ -116,6 +116,7 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     problems = attention.problems
     if attention.halts:
         yield f"{_halted(attention)} {'were' if is_past else 'are'} halted"
+    # A task that has used up its budget also asks a question, but is reported only in the budget's clause.
     at_budget = sum(task.question.kind == "budget" for task in problems.asking)
     if attention.budgets or at_budget:
         yield f"a budget {_to_be(1, is_past=is_past)} used up"

@@ -241,6 +241,7 @@ async def read_task(page: PageRequest) -> PageContent:
     events, output = await asyncio.gather(_read_events(page, workspace, task), _read_output(page, workspace, task))
     all_attempts = read_attempts(events)
     attempts = all_attempts[-ATTEMPTS_SHOWN:]
+    # The agents that attempted the task, the latest first and each only once.
     agents = list(dict.fromkeys(attempt.agent for attempt in reversed(attempts) if attempt.agent))[:SESSIONS_READ]
     sessions = await _read_sessions(page, workspace, agents)
     holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
@@ -264,6 +265,7 @@ async def read_task(page: PageRequest) -> PageContent:
         "result": describe_json(task.result) if task.result else "",
     }
     if attempts:
+        # The time axis spans all shown attempts, up to now if the last one is still running.
         begin_ms = attempts[0].begin_ms
         end_ms = attempts[-1].end_ms or page.now_ms
         values["axis"] = (begin_ms, max(end_ms, begin_ms + AXIS_MIN_MS))

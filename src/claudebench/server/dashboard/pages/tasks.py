@@ -168,7 +168,7 @@ async def _read_usage(page: PageRequest, rows: Sequence[TaskRow]) -> dict[tuple[
 
 
 def _url(page: PageRequest, search: SearchText, **params: object) -> str:
-    """Return the URL of the tasks that match a search."""
+    """Return the URL of the tasks that match a search. `params` are further query parameters."""
     return page.url("/tasks", q=search, **params)
 
 
