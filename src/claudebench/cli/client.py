@@ -150,10 +150,14 @@ class TerminalClient(client.Client):
     _last_failure_s = -inf
 
     def __init__(self, url: str, **options: Any) -> None:
+        """Pass `options` to `BaseClient`, by default without retries and with a note on a degraded result's age."""
         super().__init__(url, **{"workspace": "", "retries": False, "on_degraded": _print_age, **options})
 
     def call(self, method: str, metadata: Mapping[str, Any] | None = None, /, **params: Any) -> Any:
-        """Run a command, with the user's personal token if the command is known to need it."""
+        """Run a command, with the user's personal token if the command is known to need it.
+
+        `params` are the request's fields and the keyword options of `Client.call`.
+        """
         # Trying an agent's rights first would leave a refused call in the audit log.
         if method in FOR_PERSONS and self.acts_as_user != "never":
             with suppress(Unavailable, TimedOut):  # the call reports this, or waits for the server

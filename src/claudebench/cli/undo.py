@@ -185,6 +185,7 @@ def _find_calls(client: TerminalClient, target: str) -> list[SavedCall]:
     reply = client.call("undo.list", target=target, allWorkspaces=not client.workspace, limit=200)
     calls = convert(reply, SavedCalls).calls
     if not calls and not click.get_current_context().params["workspace"]:
+        # The target may name an agent in another workspace.
         select_workspace_of(client, target)
     workspaces = sorted({call.workspace for call in calls})
     if len(workspaces) > 1:

@@ -64,6 +64,7 @@ def _confirm() -> None:
 
 
 def _scope(session: bool, always: bool) -> str:
+    """Return how long an answer applies, according to the flags --session and --always."""
     if session and always:
         raise SettingsError("use either --session or --always")
     if always:
@@ -74,7 +75,10 @@ def _scope(session: bool, always: bool) -> str:
 def _answer(
     decision: str, question_id: str, reason: tuple[str, ...], session: bool, always: bool, json: bool, **server: Any
 ) -> None:
-    """Allow or deny a waiting call. On a terminal, confirm first if the answer will also cover later calls."""
+    """Allow or deny a waiting call. On a terminal, confirm first if the answer will also cover later calls.
+
+    `server` holds the connection options for `connect`: the URL, workspace and token file.
+    """
     from claudebench.cli.client import connect
 
     client = connect(**server)
@@ -82,6 +86,7 @@ def _answer(
     scope = _scope(session, always)
     question_id = question_id if question_id.startswith("q-") else f"q-{question_id}"
     questions = client.call("approval.list", allWorkspaces=not workspace)["questions"]
+    # The answer must be sent to the workspace in which the question was asked.
     if name := find_workspace(questions, question_id):
         client.select_workspace(name)
     question = next((candidate for candidate in questions if candidate["id"] == question_id), None)
@@ -111,6 +116,7 @@ def _declare_answer(decision: str, help_text: str, example_line: str) -> None:
     @token_file_option
     @json_option
     def answer(**values: Any) -> None:
+        # `values` are the command's parsed arguments and options.
         _answer(decision, **values)
 
 

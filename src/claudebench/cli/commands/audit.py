@@ -86,6 +86,7 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
 
     Checks all workspaces, unless you name one. Lists missing and changed rows. Exits with 1 if there are any.
     """
+    # `server` holds the connection options, such as --url and --workspace.
     if (file is None) != (key is None):
         raise SettingsError("--file and --key must be given together: an exported file and the key that signed it")
     if file and key:
@@ -111,6 +112,7 @@ def verify(file: Path | None, key: Path | None, json: bool, **server: Any) -> No
 
 def _verify_server(client: TerminalClient) -> VerifiedChain:
     """Have the server verify the chain of the client's workspace, page by page."""
+    # Where verification continues: after this row, whose MAC links the next row to the chain.
     position: dict[str, Any] = {"afterSeq": 0, "mac": ""}
     rows = 0
     findings = []
@@ -191,6 +193,7 @@ def tail(client: TerminalClient, count: int, follow: bool, json: bool) -> None:
 
 
 def _wait_for_rows(client: TerminalClient, after: int) -> dict[str, Any]:
+    """Poll until the audit log has rows after the sequence number `after`, and return their first page."""
     while True:
         page = client.call("audit.tail", afterSeq=after, limit=PAGE_SIZE)
         if page["rows"]:

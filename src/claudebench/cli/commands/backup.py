@@ -48,6 +48,7 @@ def backup(file: Path, force: bool, json: bool, **locations: str | None) -> None
 
     It contains the store, the SQL record, the audit and the keys, so keep it secret. The server may be running.
     """
+    # `locations` holds the options that override where the data is stored, such as --data-dir.
     file = file.expanduser().absolute()
     if not file.parent.is_dir():
         raise SettingsError(f"the directory {file.parent} does not exist")
@@ -99,6 +100,7 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
 
     The backup is verified before anything is changed.
     """
+    # `locations` holds the options that override where the data is stored, such as --data-dir.
     settings = load(**locations)
     with replacing_data(settings.data_dir), output.progress("restore") as report:
         result = _run_atomic(restore(file.expanduser(), settings, report, force=force, trust=trust))

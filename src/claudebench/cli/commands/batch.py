@@ -89,6 +89,7 @@ def run(client: TerminalClient, method: str, file: Path, id_: str | None, json: 
 
     The server continues when this command is interrupted. Repeating the command never runs a line twice.
     """
+    # Never use the user's personal token for the file's calls.
     client.acts_as_user = "never"
     lines = read_lines(file)
     batch_id = id_ or _make_id(method, file, lines)

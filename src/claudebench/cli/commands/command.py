@@ -81,6 +81,7 @@ def call(client: TerminalClient, name: str, params: tuple[str, ...], idempotency
 
 
 def _call_command(client: TerminalClient, method: dict[str, Any], params: dict[str, Any], key: str | None) -> Any:
+    """Call the command that the API description `method` names, with `key` as its idempotency key."""
     metadata = {} if key is None else {"idempotencyKey": key}
     try:
         return client.call(method["name"], metadata, **params)

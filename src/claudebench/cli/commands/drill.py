@@ -69,6 +69,7 @@ def drill(plan_file: Path | None, seed: int | None, report: Path, json: bool, **
     Starts its own servers, store and workers, and kills, pauses and cuts them off while they do tasks. Takes about a
     minute. Exits with 1 if the event log shows that a guarantee was violated.
     """
+    # `fleet` holds the options that override the plan's fields of the same name.
     clean_up_when_terminated()
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     plan = _build_plan(plan_file, seed, fleet)

@@ -99,6 +99,7 @@ def print_readers(answer: dict[str, Any]) -> None:
 
 
 def _lag_row(group: dict[str, Any], partition: dict[str, Any]) -> tuple[Any, ...]:
+    """Return the table row that shows how far a consumer group is behind in one partition."""
     behind = f"{'' if group['behindExact'] else 'at least '}{partition['behind']}"
     return (
         group["group"],

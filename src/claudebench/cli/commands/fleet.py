@@ -86,6 +86,7 @@ def _instance_row(instance: dict[str, Any]) -> tuple[Any, ...]:
 
 
 def print_health(answer: dict[str, Any]) -> None:
+    """Print each listed instance's health, and the tasks that were taken from it."""
     rows = [(name, state, answer["released"].get(name)) for state in HEALTH_STATES for name in answer[state]]
     output.print_table(("id", "state", "lost tasks"), rows)
     if answer["unlisted"]:

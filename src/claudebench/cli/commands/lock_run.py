@@ -54,6 +54,7 @@ def run(name: str, command: tuple[str, ...], wait: str | None, lease: str, **ser
     server cannot be reached for too long, the program is stopped before another one can start. It finds the
     fencing token of the lock in CLAUDEBENCH_LOCK_TERM.
     """
+    # `server` holds the connection options, such as --url and --workspace.
     if command[0] == "--":
         command = command[1:]
     if not command or command[0].startswith("-"):

@@ -71,6 +71,7 @@ def _url_for_phone(client_url: str, public_url: str) -> str:
 
 
 def _print_qr_code(url: str) -> None:
+    """Draw the URL in the terminal as a QR code."""
     import segno
 
     lines = StringIO()

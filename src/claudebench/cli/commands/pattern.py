@@ -169,6 +169,7 @@ def switch(component: str, to: str, timeout_ms: int, idempotency_key: str | None
 
     Needs the operator token. Exits with 1 if the switchover was rolled back.
     """
+    # `server` holds the connection options, such as --url and --workspace.
     from claudebench.cli.client import connect
 
     client = connect(**server, may_create=True, timeout_s=timeout_ms / 1000 + ROLLBACK_WITHIN_S)

@@ -59,6 +59,7 @@ def verify(json: bool, **server: Any) -> None:
 
     Checks all workspaces, unless you name one. The server keeps running.
     """
+    # `server` holds the connection options, such as --url and --workspace.
     scan = _run_steps(server, "record.verify")
     if json:
         output.print_json(asdict(scan))
@@ -76,6 +77,7 @@ def rebuild(json: bool, **server: Any) -> None:
 
     Rebuilds all workspaces, unless you name one. The server keeps running. Rows that only the record has are kept.
     """
+    # `server` holds the connection options, such as --url and --workspace.
     scan = _run_steps(server, "record.rebuild")
     if json:
         output.print_json(asdict(scan))
@@ -161,6 +163,7 @@ def _run_steps(server: dict[str, Any], command: str) -> RecordScan:
                 step = client.call(command, cursor=cursor)
                 scan.checked[step["section"]] = scan.checked.get(step["section"], 0) + step["checked"]
                 scan.total += len(step["differences"])
+                # All differences are counted, but only the first `DIFFERENCES_MAX` are kept.
                 space_left = DIFFERENCES_MAX - len(scan.differences)
                 for difference in step["differences"][:space_left]:
                     scan.differences.append({"workspace": client.workspace, **difference})

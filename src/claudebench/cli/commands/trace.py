@@ -89,6 +89,7 @@ def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSumm
 
 
 def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -> None:
+    """Fetch the trace that `params` select, and print its steps as a timeline or as JSON."""
     answer = client.call("trace.get", **params)
     if json:
         output.print_json(answer)

@@ -100,7 +100,10 @@ class WorkerDisplay:
         self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **fields})
 
     def announce(self, event: str, text: str, **fields: Any) -> None:
-        """Report an event that belongs to no task, such as a pause."""
+        """Report an event that belongs to no task, such as a pause.
+
+        `fields` are additional keys for the JSON output.
+        """
         text = mask_text(text)
         self._print(output.escape_controls(text), {"event": event, "text": text, **fields})
 
@@ -183,6 +186,7 @@ def work(
     passes, the change lands on claudebench/landed as one commit. If not, it goes back to the agent. Your own checkout
     changes only with `claudebench review merge`.
     """
+    # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
     if command and names:
         raise SettingsError("use either --agent, or a program after --")
     programs = [wrap_command(command)] if command else find_programs(names)
@@ -237,6 +241,7 @@ def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file
     No shell is involved. The program can read the task from stdin as JSON. Exit code 0 completes the task with the end
     of the output as its result, 75 returns it to the queue for a while, and any other one is a failed attempt.
     """
+    # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
     program = wrap_command(command)
     worker_options = WorkerOptions(**options)
     client = _connect(url, workspace, token_file)
@@ -358,6 +363,7 @@ def _split_names(text: str) -> list[str]:
 
 
 def _time_limit_s(timeout: str | None) -> float | None:
+    """Return --timeout in seconds, or None if it was not given."""
     if timeout is None:
         return None
     limit_s = parse_duration(timeout, "--timeout").total_seconds()

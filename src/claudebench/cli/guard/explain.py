@@ -274,6 +274,7 @@ def _hide(value: Any, secrets: set[str]) -> Any:
 
 
 def _command_to_json(command: ShellCommand, number: int, decision: Action) -> ShellCommandJson:
+    """Return a parsed shell command and the guard's decision on it as JSON, with secrets masked."""
     assignments = [f"{name}={value}" for name, value in command.assignments]
     masked_assignments = masked_words(("", *assignments))[1:]  # "" takes the place of the program
     return {
@@ -308,6 +309,7 @@ def _printable(text: str) -> str:
 def _format_explanation(explanation: ExplanationJson) -> Iterator[str]:
     """Yield the output lines: each checked text, then the decision with any details that were not yet shown."""
     decision = explanation["decision"]
+    # Why the guard could not judge the call, or '' if it could.
     doubt = decision["reason"] if decision["ruleId"] in (UNCERTAIN, UNCHECKED) else ""
     for number, checked in enumerate(explanation["texts"]):
         if number:
@@ -359,6 +361,7 @@ def _format_part(text: str, hits: list[RuleHitJson], commands: Collection[int | 
     decision = _strictest_action(hits, commands)
     yield f"{decision:<{LABEL_WIDTH - 1}} {_shorten(text)}"
     first_hit_by_rule = {hit["id"]: hit for hit in reversed(hits) if hit["command"] in commands}
+    # A rule marked `shared` applies only while another agent works in the same place.
     unconditional = [hit for hit in first_hit_by_rule.values() if not hit["shared"]]
     shared = [hit for hit in first_hit_by_rule.values() if hit["shared"]]
     strictest = max(
@@ -413,6 +416,7 @@ def run_corpus(file: Path, cwd: Path, json: bool) -> int:
 
 
 def _with_progress(cases: list[ExpectedDecision], *, json: bool) -> Iterable[ExpectedDecision]:
+    """Return the cases, wrapped in a progress bar if there are many and a user is watching the terminal."""
     from rich.console import Console
     from rich.progress import track
 

@@ -152,6 +152,7 @@ def recorded_events(client: TerminalClient, after: str, types: list[str]) -> Ite
 
 
 def _with_progress(events: Iterator[dict[str, Any]], *, json: bool) -> Iterator[dict[str, Any]]:
+    """Yield the events unchanged. On a terminal, show a running count unless the output is JSON."""
     console = Console(stderr=True)
     if json or not console.is_terminal:
         yield from events
@@ -300,6 +301,7 @@ def to_toml(proposal: Proposal, known_ids: set[str]) -> str:
     tables = [{"words": [*words], "directories": [*directories]} | wrapped for words, directories in proposal.covered]
     if proposal.is_allowed:
         return comment + "".join(f"[[exception]]\n{_to_lines({'rule': proposal.rule_id} | table)}" for table in tables)
+    # Derive a valid, unused rule id from the command.
     id_ = re.sub(r"[^\w.-]+", "-", f"denied-{proposal.command}")[:80]
     while id_ in known_ids:
         id_ += "-2"

@@ -96,6 +96,7 @@ def _describe_files(effective: EffectiveRules) -> list[RuleFileStatus]:
 @json_option
 def list_(cwd: Path, json: bool, **server: Any) -> None:
     """List the rules of a directory, and your remembered answers."""
+    # `server` holds the connection options, such as --url and --workspace.
     answers = read_answers(**server)
     effective = load_rules(cwd)
     rule_set = effective.rules
@@ -251,6 +252,7 @@ def read_answers(url: str, workspace: str | None, token_file: Path | None) -> li
 
 
 def print_answers(answers: list[ListedAnswer]) -> None:
+    """Print the user's remembered answers to approval questions, and the calls that each one covers."""
     rows = (
         (
             answer["id"],

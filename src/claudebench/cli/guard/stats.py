@@ -69,6 +69,7 @@ def silence(rule: str, undo: bool) -> None:
     override = OVERRIDE.format(rule)
 
     def change(text: str) -> str:
+        """Return the rules file's text with the override that silences the rule added, or with `undo` removed."""
         if undo and override not in text:
             raise SettingsError(f"this command has not silenced {rule!r}; look for an [[override]] in your rules file")
         if not undo and override in text:

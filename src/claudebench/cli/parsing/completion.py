@@ -60,6 +60,7 @@ def completion(shell: str, install: bool) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(script, encoding="utf-8")
     if files.startup_file:
+        # Make the shell load the script at startup, unless an earlier installation did so.
         startup = Path.home() / files.startup_file
         is_loaded = startup.exists() and files.load_line.encode() in startup.read_bytes()
         if not is_loaded:

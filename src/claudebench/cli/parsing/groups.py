@@ -42,6 +42,7 @@ class SectionedGroup(click.Group):
     listed: Container[str] | None = None
 
     def __init__(self, *args: Any, **options: Any) -> None:
+        """Create an empty map of help sections. `args` and `options` are passed to `click.Group`."""
         super().__init__(*args, **options)
         self._section_by_command: dict[str | None, str] = {}
 
@@ -70,6 +71,7 @@ class SectionedGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the subcommand that `args` name, and import it if it is still a lazy placeholder."""
         name, command, rest = super().resolve_command(ctx, args)
         if isinstance(command, LazyCommand):
             command = command.load()
@@ -93,6 +95,7 @@ class GroupWithDefault(SectionedGroup):
     """A group that runs its `default` command unless the first argument names another command."""
 
     def __init__(self, name: str, default: str, **options: Any) -> None:
+        """Create a group whose default subcommand is `default`. `options` are passed to `click.Group`."""
         super().__init__(name, **options)
         self.default = default
 

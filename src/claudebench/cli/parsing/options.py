@@ -84,6 +84,7 @@ def _pass_client(function: Callback, *names: str, may_create: bool = False) -> C
 
     @wraps(function)
     def run(**values: Any) -> Any:
+        # `values` are the command's parsed arguments and options.
         from claudebench.cli.client import connect
 
         connect_options = {name: values.pop(name) for name in names}

@@ -193,6 +193,7 @@ class RequestField:
         return value if self.json_type in ("string", "boolean") else parse_value(value)
 
     def _parse_duration(self, text: str) -> int:
+        """Convert a duration such as `30s` to milliseconds, and check it against the field's limits."""
         ms = int(parse_duration(text, self.cli_name) / timedelta(milliseconds=1))
         min_ms = self.schema.get("minimum", 0)
         max_ms = self.schema.get("maximum", inf)

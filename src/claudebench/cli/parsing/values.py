@@ -76,6 +76,7 @@ def parse_object(
 
 
 def _parse_json_object(texts: list[str]) -> dict[str, Any]:
+    """Parse the only element of `texts` as a JSON object. NaN and Infinity are rejected."""
     try:
         (text,) = texts
         return dict(json.loads(text, parse_constant=_reject_constant))

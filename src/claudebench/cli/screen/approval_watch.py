@@ -57,6 +57,7 @@ def _ask(prompt: QuestionPrompt) -> None:
             question = prompt.questions[0] if prompt.questions else None
             lines = [*prompt.result.splitlines(), ""] if prompt.result else []
             prompt.result = ""
+            # Print the first waiting question only once, not at each refresh.
             if question and question_key(question) != printed_key:
                 lines += prompt.describe_question()
             printed_key = question_key(question) if question else None
@@ -66,6 +67,7 @@ def _ask(prompt: QuestionPrompt) -> None:
             if question and len(Text(question["call"]).wrap(console, console.width)) > console.height - ROWS_BELOW:
                 footer = ["This call is longer than the terminal. Scroll up to read all of it.", *footer]
             live.update(Group(*(Text(output.format_cell(line)) for line in footer)), refresh=True)
+            # Start the short delay before a new question accepts keys, which prevents accidental answers.
             prompt.mark_shown()
             pressed = wait_for_keys(REFRESH_S)
             was_handled = prompt.press(pressed)

@@ -90,8 +90,10 @@ def _show_live(client: TerminalClient) -> None:
             if frame != drawn_frame:
                 live.update(_render(page_key, page, above, console, halt_key), refresh=True)
                 drawn_frame = frame
+            # Start the short delay before a new question accepts keys, which prevents accidental answers.
             prompt.mark_shown()
             pressed = wait_for_keys(REFRESH_S)
+            # An open question or text input gets the keys first.
             if prompt.press(pressed):
                 continue
             pressed = pressed.lower()
@@ -187,6 +189,7 @@ def _render(
 
 
 def _style(column: int, cell: str) -> str:
+    """Return a table cell's Rich style, which highlights unguarded agents, questions and the first column."""
     if cell == NOT_GUARDED:
         return "bold red"
     if cell.endswith(HAS_QUESTION):

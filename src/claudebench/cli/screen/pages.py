@@ -90,6 +90,7 @@ def read_sessions(client: TerminalClient) -> ScreenPage:
     for session in sessions:
         has_question = (session["workspace"], session["instanceId"]) in asking
         rows.append(_session_row(session, names[session["workspace"]], has_question=has_question))
+    # Suggest a next step if no agent is running, none has a task, or one is not guarded.
     hints: list[str] = []
     if not sessions:
         hints += OPEN_AGENT if _read_open_tasks(client) else FIRST_STEPS

@@ -181,7 +181,10 @@ class QuestionPrompt:
         self._set_questions(self.questions[1:])
 
     def run(self, method: str, **params: Any) -> dict[str, Any] | None:
-        """Call a command and return its reply. After an error, put the message in `result` and return None."""
+        """Call a command and return its reply. After an error, put the message in `result` and return None.
+
+        `params` are the fields of the command's request.
+        """
         try:
             reply: dict[str, Any] = self._client.call(method, **params)
         except ClaudeBenchError as error:

@@ -72,6 +72,7 @@ def read_keys() -> Iterator[Callable[[float], str]]:
         termios.tcsetattr(terminal, termios.TCSADRAIN, settings)
 
         def wait(timeout_s: float) -> str:
+            """Wait for keys and return them. A timeout, wake-up or escape sequence gives '', end of input `QUIT`."""
             ready, _, _ = select.select([terminal, wakeup_reader], [], [], timeout_s)
             if wakeup_reader in ready:
                 os.read(wakeup_reader, 1024)

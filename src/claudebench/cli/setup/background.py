@@ -256,6 +256,7 @@ def _read_attention(url: str) -> dict[str, Any]:
 
 
 def _print_attention(halts: list[dict[str, Any]], questions: list[dict[str, Any]]) -> None:
+    """Print what needs the user's attention: active halts, and the number of waiting approval questions."""
     from claudebench.cli.screen.pages import describe_halt
     from claudebench.core.telemetry.timestamps import format_duration
 
@@ -288,6 +289,7 @@ def _find_other_server() -> LocalServerStatus | None:
 
 
 def _read_status(holder: LockHolder, data_dir: Path) -> LocalServerStatus:
+    """Return the status of the running server, which is the `holder` of the data directory's lock."""
     log = data_dir / LOG_FILE
     return {
         "running": True,

@@ -94,6 +94,7 @@ def init(
     Adds hooks and tools to the settings of each installed agent, starts the server and checks the result. Run it again
     after an update. `claudebench uninstall` restores the settings.
     """
+    # `values` holds the remaining command-line options, which are fields of `InitOptions`.
     options = InitOptions(agent, _scope(project=project, managed=managed), check=not no_check, **values)
     options = _with_joined_server(options)
     if options.scope == "user" or options.service:  # other settings contain no path
@@ -191,22 +192,29 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     DataDir(data_dir).create()
     backups = SettingsFiles(data_dir / BACKUPS)
     with backups.locked():
+        # Find out which agents' settings can be changed. The real URL is not known until the server runs.
         files = _files_to_write(options, agents, _server_link(options, DEFAULT_URL), home, data_dir)
         failures = backups.add(files, dry_run=True).failures
         if all(file.agent in failures for file in files):  # nobody would use the server
             return Setup(agents=[], server=None, changes=[], notes=[], failures=failures)
         # Managed settings are written by root, but the server belongs to the user.
         is_elsewhere = options.server or options.scope == "managed"
+        # An update is pending if the local server is from before the installed version.
         is_update = not is_elsewhere and bool(describe_old_server(data_dir))
         server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
+        # The link holds the URL and credentials that go into the agents' settings.
         link = _server_link(options, server.url if server else DEFAULT_URL)
         if server and options.scope == "user":
+            # Add the hook token if the server refuses calls without one.
             link = restart.link_own_server(link, server.url, data_dir)
+        # Write the hooks and tools into the settings files, with backups for `uninstall`.
         changes, failures = backups.add(_files_to_write(options, agents, link, home, data_dir))
         agents = [agent for agent in agents if agent.name not in failures]
+        # Save how the agents were connected, so that a later update can renew their settings.
         restart.remember_setup(data_dir, agents, link, is_own=bool(server) and options.scope == "user")
         notes = restart.describe_renewal(restart.renew_settings(data_dir, server.url)) if server and is_update else []
     if server:
+        # Cache the MCP tool list, so that an agent finds the tools even if the server is down when it starts.
         remember_tools(server.url)
     if is_update:
         notes.append("server restarted after the update")
@@ -253,6 +261,7 @@ def _start_server(data_dir: Path, *, is_update: bool) -> background.Started:
 def _files_to_write(
     options: InitOptions, agents: list[Agent], link: ServerLink, home: Path, data_dir: Path
 ) -> list[SettingsFile]:
+    """Return the agents' settings files to change, and with --service the file that starts the server at login."""
     repository = find_root(Path.cwd()) if options.scope == "project" else None
     files = settings_files(agents, link, home, repository)
     if options.service:
@@ -402,6 +411,7 @@ def _leave_shared_server() -> None:
 
 
 def _print_restored(paths: list[str], programs: list[str], data_dir: Path) -> None:
+    """Print the files that `uninstall` restored, and what the user must still stop, delete or restart."""
     output.print_text(f"  restored {', '.join(paths)}")
     if DataDir(data_dir).find_holder():
         output.print_text("  the server keeps running (stop it: claudebench stop)")

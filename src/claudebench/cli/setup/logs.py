@@ -37,6 +37,7 @@ def logs(lines: int, follow: bool, data_dir: str | None, json: bool) -> None:
     if not path.exists():
         raise NotFound(f"there is no log at {path}; a server in the foreground writes it to its terminal")
     last_lines: deque[bytes] = deque(maxlen=lines)
+    # Read the previous, rotated log first, in case the current one has too few lines.
     with suppress(FileNotFoundError), Path(f"{path}.1").open("rb") as rotated_file:
         last_lines.extend(rotated_file)
     with path.open("rb") as file:

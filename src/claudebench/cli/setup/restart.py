@@ -65,13 +65,16 @@ def restart(data_dir: str | None, json: bool) -> int:
         raise SettingsError(f"you use the server {membership.url}; to finish an update here, run: claudebench init")
     path = load(data_dir=data_dir).data_dir
     if data_dir is None and not DataDir(path).find_holder():
+        # No local server runs. Fail if commands use another one, which cannot be restarted from here.
         background.refuse_other_server()
+    # A restart after an update makes a backup. Find it by comparing the lists before and after.
     old_backups = list_backups(path)
     url = restart_server(path).url
     new_backups = [backup for backup in list_backups(path) if backup not in old_backups]
     backup = str(new_backups[0]) if new_backups else None
     with SettingsFiles(path / BACKUPS).locked():
         outcome = renew_settings(path, url)
+    # Refresh the cached MCP tool list, which agents get while the server is down.
     remember_tools(url)
     if json:
         changed = {"changed": [str(change.path) for change in outcome.changes], "failed": outcome.failures}

@@ -31,6 +31,7 @@ _name_argument = click.argument("name", help="The member's name, in lowercase.")
 @with_global_client
 def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | None, json: bool, **member: Any) -> None:
     """Add a member, and print the command with which they join."""
+    # `member` holds the remaining command-line values, which are request fields of `member.add`.
     from claudebench.cli.caller import current_workspace
     from claudebench.machine.workspace import EXACT, expand_workspace, read_names
 

@@ -63,6 +63,7 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **values: str | No
 
     The options and `CLAUDEBENCH_*` variables of `--detach` apply to each later start. An empty value removes one.
     """
+    # `values` holds the options that override server settings, with None for those left out.
     gc.disable()  # until `run` has imported the server, as in `entry_point`
     _import_structlog()
     if child:

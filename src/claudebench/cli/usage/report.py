@@ -30,6 +30,7 @@ MINUTES_PER_DAY = 1440
 @json_option
 def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
     """Show the tokens that agents have used in all repositories, and their estimated cost."""
+    # `server` holds the connection options, such as --url and --workspace.
     from msgspec import convert
 
     from claudebench.cli.client import connect

@@ -62,7 +62,7 @@ class Installation:
         return f"{command} --url {self.url}" if self.requested_url else command
 
     def call(self, command: str, workspace: str | None = None, **params: Any) -> dict[str, Any]:
-        """Call a command of the server.
+        """Call a command of the server, with `params` as the fields of its request.
 
         Raises:
             Unavailable: no server answers.

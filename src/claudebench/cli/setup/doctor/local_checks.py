@@ -108,6 +108,7 @@ def _move_aside_command(path: Path) -> str:
 
 
 def check_token(installation: Installation) -> Finding:
+    """Check that the operator token's file, if it exists yet, is a regular file and not empty."""
     path = installation.settings.data_dir / "token"
     if not path.exists():
         return ok("it will be created")
@@ -167,6 +168,7 @@ def check_lock(installation: Installation) -> Finding:
 
 
 def check_disk(installation: Installation) -> Finding:
+    """Check the free space on the data directory's disk."""
     free = shutil.disk_usage(_existing_parent(installation.settings.data_dir)).free
     return check_minimum(
         free,
@@ -217,6 +219,7 @@ def check_port(installation: Installation) -> Finding:
 
 
 def check_notices(installation: Installation) -> Finding:
+    """Check that the program for desktop notifications is installed, unless they are switched off."""
     if installation.settings.notify == "off":
         return ok(f'off; to switch them on, add to {user_file()}: notify = "on"')
     program = "osascript" if sys.platform == "darwin" else "notify-send"
@@ -252,6 +255,7 @@ def _version_numbers(version: str) -> tuple[int, ...]:
 
 
 def check_open_files() -> Finding:
+    """Check that the soft limit on open files is high enough for a server."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return check_minimum(
         limit if limit != resource.RLIM_INFINITY else FILES_WARNING,
@@ -263,6 +267,7 @@ def check_open_files() -> Finding:
 
 
 def check_memory() -> Finding:
+    """Check the free memory of the machine or of the control group, whichever is less."""
     free = min(_free_memory())
     return check_minimum(
         free,

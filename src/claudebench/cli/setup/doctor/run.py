@@ -92,6 +92,7 @@ def doctor(url: str, token_file: Path | None, json: bool) -> int:
 
 
 def _print_results(results: list[DoctorCheck]) -> None:
+    """Print the checks' results: on a terminal the problems first and in detail, otherwise as one table."""
     if not sys.stdout.isatty():
         rows = ((result.level, result.name, result.message, result.why, result.fix) for result in results)
         output.print_table(("level", "check", "message", "why it matters", "fix"), rows)
@@ -139,6 +140,7 @@ def _check_agents() -> list[DoctorCheck]:
 
 
 def _run_check(name: str, check: Callable[[], Finding], why: str) -> DoctorCheck:
+    """Run a check, and report an exception as its failure. `why` is the default text for why it matters."""
     try:
         finding = check()
     except (ClaudeBenchError, OSError, ValueError, KeyError) as error:

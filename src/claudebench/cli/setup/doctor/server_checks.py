@@ -42,6 +42,7 @@ def check_server(installation: Installation) -> Finding:
         should_be_running = installation.holder is not None or not is_own_server or is_shared_server
         return Finding("error" if should_be_running else "warning", failure.message, fix)
     if reasons := list(health.get("reasons", {}).values()):
+        # The server is unhealthy. Offer the commands that its reasons quote as the fix, except the doctor itself.
         commands = []
         for reason in reasons:
             command = quoted_command(reason)
@@ -196,6 +197,7 @@ def check_durability(installation: Installation) -> Finding:
 
 
 def check_clock(installation: Installation) -> Finding:
+    """Check that the store's clock agrees with this machine's."""
     if installation.store is None:
         return ok("the store will use the clock of this machine")
     if isinstance(installation.store, ClaudeBenchError):
