@@ -47,7 +47,10 @@ def read_clues(event: Json, agent: str) -> SessionClues:
 
 
 def build_call(command: str, event: Json, agent: str, /, **params: Any) -> HookCall:
-    """Return a command with the fields that all hook commands have."""
+    """Return a command with the fields that all hook commands have.
+
+    These are copied from the agent's native `event`. `params` are the fields specific to this command.
+    """
     common = {name: event[native] for native, name in _COMMON_FIELDS.items() if event.get(native) is not None}
     return HookCall(command, {**params, **common, "agent": agent})
 

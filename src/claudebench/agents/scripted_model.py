@@ -58,6 +58,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._send("application/json", '{"object": "list", "data": [], "models": []}')
 
     def do_POST(self) -> None:
+        """Answer an agent's model request from the script, as server-sent events if it asks for a stream."""
         request = json.loads(self._read_body())
         events = self._answer(request)
         if "stream" in self.path or request.get("stream"):

@@ -195,6 +195,7 @@ def _find_hook_problem(settings_by_file: dict[str, Json], server: str) -> str | 
         if settings.get("disableAllHooks"):
             return f"{file} disables all hooks"
     allowed = _allowed_urls(settings_by_file)
+    # For each event, collect the tool patterns of the hooks that reach the server through an allowed URL.
     matchers: dict[str, set[str]] = {event: set() for event in HOOK_EVENTS}
     errors = []
     for file, settings in settings_by_file.items():
@@ -248,6 +249,7 @@ def _read_all(files: Iterable[str]) -> Iterator[tuple[str, Json]]:
 
 
 def _read(path: str) -> Json:
+    """Read a settings file. Raise ValueError unless it is a regular file of limited size with a JSON object."""
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)  # a pipe must not block
     with os.fdopen(fd, "rb") as file:
         if not stat.S_ISREG(os.fstat(fd).st_mode):

@@ -68,6 +68,7 @@ def _decision_of(event: Json, result: Json) -> Json:
 
 
 def _output(name: str, **output: Any) -> Json:
+    """Return Codex's reply format for the hook event `name`, with `output` as the event's specific fields."""
     return {"hookSpecificOutput": {"hookEventName": name, **output}}
 
 

@@ -146,7 +146,10 @@ def describe_sandbox(program: str, home: Path) -> str:
 
 
 def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
-    """Start `codex app-server`, send it one JSON-RPC request, and return the result."""
+    """Start `codex app-server`, send it one JSON-RPC request, and return the result.
+
+    `params` are the request's parameters.
+    """
     request_id = 2  # 1 is the handshake
     process = subprocess.Popen(  # noqa: S603 - the user's own program
         (program, "app-server"),
@@ -176,6 +179,7 @@ def _request(program: str, directory: Path, method: str, **params: Any) -> Any:
 
 
 def _send(stream: IO[bytes], **message: Any) -> None:
+    """Write one JSON-RPC message as a line. `message` holds its members, such as `id` and `method`."""
     with suppress(BrokenPipeError):  # reading reports that the process has ended
         stream.write(json.dumps(message).encode() + b"\n")
         stream.flush()

@@ -84,6 +84,7 @@ def post(
         connection.settimeout(timeout_s)
         _check_server_user(connection, host, until_s, has_token=bool(token_file))
         connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
+        # The watchdog pings the server from another thread, and aborts the read if a ping fails.
         with _PingWatchdog(connection, lambda: _ping(host)) as watchdog:
             begin_wait(watchdog.end)
             return _read_response(connection, until_s)
@@ -108,6 +109,7 @@ class _PingWatchdog:
         self._held_while_waiting.release()
 
     def _run(self) -> None:
+        """Ping the server until the wait for its response is over, and abort that wait if a ping fails."""
         # The lock serves as an event: `__exit__` releases it, which ends this loop.
         try:
             while not self._held_while_waiting.acquire(timeout=PING_EVERY_S):
@@ -230,6 +232,7 @@ def _read_response(connection: socket, until_s: float) -> tuple[int, bytes]:
 
 
 def _body_size(head: bytes) -> int:
+    """Return the Content-Length in a response's headers. Raise OSError if it is missing or above the limit."""
     for line in head.split(b"\r\n"):
         name, _, value = line.partition(b":")
         if name.lower() == b"content-length" and 0 <= int(value) <= BODY_BYTES_MAX:

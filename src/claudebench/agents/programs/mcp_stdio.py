@@ -348,6 +348,7 @@ def serve(server: StdioServer, messages: BinaryIO, replies: BinaryIO) -> None:
     writing = allocate_lock()
 
     def answer(line: bytes, running: LockType) -> None:
+        """Handle one MCP message and write any reply as one line. Releasing `running` signals that it is done."""
         try:
             if reply := server.answer(line):
                 with writing:

@@ -80,6 +80,7 @@ class ServerStarter:
         """Replace `start.state`. `stopped=True` blocks automatic starts, and a call without fields allows them again.
 
         Nothing is written if no start is remembered, because nothing starts automatically then.
+        After an automatic start, `fields` are the number of `attempts`, the time `at`, and any `failure`.
         """
         if self.read(REMEMBERED):
             self.write(STATE, {"boot": self._boot_id(), **fields})

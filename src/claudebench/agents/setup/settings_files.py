@@ -51,6 +51,7 @@ def user_folder(agent: str, home: Path) -> Path:
 
 
 def encoding_of(data: bytes) -> str:
+    """Return the encoding that a file's byte order mark indicates, or UTF-8 if it has none."""
     if data.startswith(codecs.BOM_UTF16_LE):
         return UTF16
     if data.startswith(codecs.BOM_UTF8):
@@ -237,6 +238,7 @@ class SettingsFiles:
         Raises:
             SettingsError: a file cannot be written, or another program has changed it.
         """
+        # Save all backups before any settings file changes.
         for change in changes:
             if change.backup:
                 replace_file(self._backup_path(change.path), msgspec.json.encode(change.backup), OWNER_ONLY)
@@ -252,6 +254,7 @@ class SettingsFiles:
             if isinstance(error, OSError):
                 raise SettingsError(f"{attempted[-1].path} cannot be written: {error.strerror}") from error
             raise
+        # A change without a backup has restored its file, so the old backup is no longer needed.
         for change in changes:
             if not change.backup:
                 self._backup_path(change.path).unlink(missing_ok=True)
@@ -292,6 +295,7 @@ class SettingsFiles:
         backup = _load_backup(self._backup_path(Path(os.path.realpath(file.path))))
         if not backup and not _has_entries(file):
             return None
+        # `before` and `after` are the file's content; None means that it does not exist.
         path, before, mode = _inspect(file)
         if before is None:
             after = None
