@@ -38,6 +38,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
     """
 
     def __init__(self, url: str = "", **options: Any) -> None:
+        # `options` are documented in `BaseClient.__init__`: the workspace, token, time limit and so on.
         super().__init__(url, **options)
         self._pools: dict[asyncio.AbstractEventLoop, ConnectionPool] = {}
 
@@ -262,6 +263,7 @@ class AsyncClient(AsyncClientCommands, BaseClient):
 
 
 def _take_usable(idle: list[AsyncConnection]) -> AsyncConnection | None:
+    """Pop and return the newest idle connection that is still open, discarding closed ones on the way."""
     while idle:
         connection = idle.pop()
         if connection.is_usable:

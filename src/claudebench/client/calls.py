@@ -139,6 +139,7 @@ class CallBatch:
     def _encode(
         self, number: int, method: str, params: Mapping[str, Any], metadata: Mapping[str, Any] | None = None
     ) -> bytes:
+        """Encode one call with `number` as its id. If keys are enabled, add an idempotency key where it needs one."""
         if self._adds_idempotency_keys:
             metadata = add_key(method, params, metadata)
         return encode_call(method, params, metadata, number)

@@ -33,6 +33,7 @@ class Client(ClientCommands, BaseClient):
     """
 
     def __init__(self, url: str = "", **options: Any) -> None:
+        # `options` are documented in `BaseClient.__init__`: the workspace, token, time limit and so on.
         super().__init__(url, **options)
         self._reset_pool()
 

@@ -26,6 +26,7 @@ class CommandGroup:
         self._client = client
 
     def _run(self, method: str, type_: type[T], options: CallOptions, /, **params: Any) -> T:
+        """Call a command with the request fields in `params` that are not None, and return its result as `type_`."""
         return convert(self._client.call(method, **options, **given(**params)), type_)
 
 
@@ -39,6 +40,7 @@ class AsyncCommandGroup:
         self._client = client
 
     async def _run(self, method: str, type_: type[T], options: CallOptions, /, **params: Any) -> T:
+        """Call a command with the request fields in `params` that are not None, and return its result as `type_`."""
         return convert(await self._client.call(method, **options, **given(**params)), type_)
 
 
