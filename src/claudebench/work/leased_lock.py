@@ -73,11 +73,15 @@ class LeasedLock:
         await self._call("release", term=self.term, timeout_s=RELEASE_WITHIN_S)
 
     async def _acquire_or_renew(self, **options: Any) -> dict[str, Any]:
-        """Request the lock without waiting, and return its state. This sets `until_s`, valid only if `held`."""
+        """Request the lock without waiting, and return its state. This sets `until_s`, valid only if `held`.
+
+        For a renewal, `options` are the lock's current `term` and the call's `timeout_s`.
+        """
         sent_s = monotonic()
         state: dict[str, Any] = await self._call("acquire", leaseMs=self._lease_ms, **options)
         self.until_s = sent_s + self._lease_ms / 1000
         return state
 
     async def _call(self, action: str, **options: Any) -> Any:
+        """Call `lock.ACTION` for this lock and holder. `options` are further request fields, or `timeout_s`."""
         return await self._client.call(f"lock.{action}", name=self.name, instanceId=self._holder, **options)

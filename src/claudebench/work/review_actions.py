@@ -148,6 +148,7 @@ class Reviewer:
         In this order, no worker gets the task too early. An interrupted rejection can be repeated.
         """
         merge_queue = MergeQueue(await self._open_worktrees())
+        # A task's creation time distinguishes it from others with the same id among the landed, unmerged changes.
         creation_times = {landed.created_at for landed in await merge_queue.pending() if landed.id == task_id}
         try:
             task = self.client.call("task.get", id=task_id)
@@ -155,6 +156,7 @@ class Reviewer:
         except NotFound:
             if not creation_times:
                 raise
+            # The server no longer knows the task, but git has its change, which can still be reverted.
             task = {"id": task_id, "createdAt": max(creation_times)}
             is_on_server = False
         awaits_merge = task["createdAt"] in creation_times
@@ -175,6 +177,7 @@ class Reviewer:
         return ReviewRejection(task_id, retried=is_on_server, was_merged=was_merged, dependents=dependents)
 
     async def _open_worktrees(self) -> Worktrees:
+        """Return the repository's worktree manager. Raise SettingsError if `claudebench work` was never set up."""
         checkout = await open_checkout(self.directory)
         settings = project.load(checkout.main)
         if not settings:
@@ -182,6 +185,7 @@ class Reviewer:
         return Worktrees(checkout, settings)
 
     def _fetch_tasks(self, task_id: str | None) -> list[dict[str, Any]]:
+        """Return the task with this id if the server has it, or without an id the tasks with one of `STATUSES`."""
         try:
             if task_id:
                 return [self.client.call("task.get", id=task_id)]
@@ -190,6 +194,7 @@ class Reviewer:
             return []
 
     def _list_tasks(self, **params: Any) -> Iterator[dict[str, Any]]:
+        """Yield the tasks on up to `PAGES_MAX` pages of `task.list`. `params` are its filters and order."""
         for _ in range(PAGES_MAX):
             page = self.client.call("task.list", limit=500, **params)
             yield from page["tasks"]
@@ -225,6 +230,7 @@ class Reviewer:
             item.detail = ""
 
     def _add_usage(self, overview: ReviewOverview) -> None:
+        """Fill in the token usage of the overview's first `TASKS_MAX` tasks, and their total."""
         task_ids = [item.id for item in overview.tasks[:TASKS_MAX]]
         usage = self.client.call("usage.list", by=["task"], tasks=task_ids)
         rows = {row["group"]["task"]: row for row in usage["rows"]}

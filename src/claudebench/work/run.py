@@ -107,7 +107,10 @@ class WorkerReporter(Protocol):
         """Report an event of a task, such as a conflict."""
 
     def announce(self, event: str, text: str, **fields: Any) -> None:
-        """Report an event that belongs to no task, such as a pause."""
+        """Report an event that belongs to no task, such as a pause.
+
+        `fields` are additional keys for the JSON output.
+        """
 
 
 def choose_project(
@@ -214,6 +217,7 @@ async def _start_merge_queue(
 ) -> MergeQueueRunner:
     """Create the merge queue, and run the check once before any agent starts. If that fails, it starts paused."""
     settings = worktrees.project
+    # With a remote, workers on other machines land on the same branch, so a lock on the server makes them take turns.
     shared_lock = partial(_hold_shared_lock, programs.client) if settings.remote else None
     merge_queue = MergeQueue(worktrees, shared_lock)
     runner = MergeQueueRunner(programs, worktrees, merge_queue, reporter.report)

@@ -196,11 +196,13 @@ class MergeQueueRunner:
                 self._fail_round(job, worktree, feedback, f"markers are left in {_list_names(unresolved)}")
                 continue
 
+            # The merge queue calls `confirm` before it lands the change, to ensure that we still hold the task.
             confirm = partial(self._confirm_claim, job, worktree)
             on_step = partial(self.programs.on_line, job)
             landing = await self.merge_queue.land(job.task, snapshot, summary, confirm=confirm, on_step=on_step)
             change = landing.change
             change.agent = state.agent
+            # An agent that only split its task into parts succeeds without a change.
             is_only_split = landing.state == "unchanged" and _planned_parts(job)
             if landing.state == "landed" or is_only_split:
                 return change
@@ -210,6 +212,7 @@ class MergeQueueRunner:
                 _return_to_agent(worktree, feedback={})
                 raise AskUser(summary or "The agent changed nothing, and wrote nothing.", "no change")
             job.log(change.check.output)
+            # The change did not land. Bring the landed work into the worktree, and tell the agent what to fix.
             if conflicts := await worktree.update(landing.tip):
                 _return_to_agent(worktree, describe_conflict(conflicts))
                 self.on_event(job, "conflict", f"back with {state.agent}: {_list_names(conflicts)}")
@@ -341,7 +344,10 @@ class MergeQueueRunner:
         await self._save_metadata(job, **{_parts_key(job): parts})
 
     async def _save_metadata(self, job: Job, **metadata: Any) -> None:
-        """Update the task's metadata, on the server and in `job`."""
+        """Update the task's metadata, on the server and in `job`.
+
+        `metadata` holds the keys to set; other keys keep their values.
+        """
         await self.programs.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": metadata})
         job.task["metadata"].update(metadata)
 

@@ -63,7 +63,10 @@ class WorkerBudgets:
         return {**self._run_usage, "unknown": reply["total"]["unknown"]}
 
     async def find_reached(self, **params: str) -> dict[str, Any] | None:
-        """Return the daily budget or the budget of `taskId` if it is used up, or else None."""
+        """Return the daily budget or the budget of `taskId` if it is used up, or else None.
+
+        `params` is either `taskId`, or empty to check only the daily budget.
+        """
         return (await self._call("budget.check", **params)).get("reached")
 
     async def require(self, job: Job) -> None:
@@ -117,7 +120,10 @@ class WorkerBudgets:
             await asyncio.sleep(POLL_S)
 
     async def _call(self, method: str, **params: Any) -> dict[str, Any]:
-        """Call the server, and return an empty reply on an error: unknown usage must not stop the work."""
+        """Call the server, and return an empty reply on an error: unknown usage must not stop the work.
+
+        `params` are the fields of the command's request.
+        """
         with suppress(ClaudeBenchError):
             return dict(await self._client.call(method, **params))
         return {}

@@ -179,6 +179,7 @@ class ProgramPool:
         self._update_claim_limit()
 
     async def _wait_for_queue(self, until: Callable[[], Awaitable[object]]) -> None:
+        """Resume the paused queue once `until` returns. If it raises, the queue stays paused."""
         try:
             await until()
         except Exception:  # noqa: BLE001 - the user can still end the pause

@@ -242,6 +242,7 @@ class ProgramRunner:
         if outcome == "question":
             raise AskUser(summary)
         if outcome == "given_back":
+            # A task that keeps being given back goes to the user, so that it does not circulate for ever.
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
                 raise AskUser(f"The agent gives this task back. What should it do? {summary}")
             author = ending.report.get("instanceId", "worker")
@@ -249,7 +250,9 @@ class ProgramRunner:
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
             return
+        # No outcome was reported, so infer it from how the program ended.
         if self.budgets and ending.is_over_budget:
+            # This raises AskUser or Paused if a budget is still used up.
             await self.budgets.require(job)
             raise Paused("the budget was raised while the agent stopped")
         if call := ending.report.get("waitedFor"):

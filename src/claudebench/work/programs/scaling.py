@@ -30,6 +30,7 @@ async def follow_queue(loop: TaskLoop, client: AsyncClient, least: int, most: in
 
 
 async def _follow(loop: TaskLoop, client: AsyncClient, least: int, most: int) -> None:
+    """Keep adjusting the loop's concurrency between `least` and `most`: up if tasks wait, down if slots are idle."""
     while True:
         await asyncio.sleep(CHECK_S)
         with suppress(ClaudeBenchError):  # the task loop reports an unreachable server

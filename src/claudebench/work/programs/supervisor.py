@@ -114,6 +114,7 @@ def _set_process_option(option: int, value: int) -> None:
 
 
 def _signal_processes(number: int) -> None:
+    """Send signal `number` to all descendants of this process, or outside Linux to the rest of its process group."""
     for pid in _find_processes():
         try:  # noqa: SIM105 - `contextlib` is slow to import
             os.kill(pid, number)
@@ -143,6 +144,7 @@ def _find_processes() -> Iterator[int]:
 
 
 def _find_group_members() -> Iterator[int]:
+    """Yield the ids of the other processes in this process group."""
     import subprocess  # noqa: PLC0415 - Linux does not need it
 
     listed = subprocess.run(("/bin/ps", "-axo", "pid=,pgid="), capture_output=True, check=False, start_new_session=True)

@@ -36,11 +36,15 @@ class SetupFailed(Exception):
 async def run_shell(
     command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
 ) -> CheckResult:
-    """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it."""
+    """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it.
+
+    `lock` is a lock's file descriptor, which stays open until all these processes have ended.
+    """
     output_tail = bytearray()
     began_s = monotonic()
 
     def add(output: bytes) -> None:
+        """Forward output, and keep its end, without colour codes, for the result."""
         output_tail[:] = COLOUR.sub(b"", output_tail + output)[-CHECK_BYTES_MAX:]
         on_output(output)
 

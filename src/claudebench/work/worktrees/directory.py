@@ -132,7 +132,10 @@ class WorktreeDirectory:
         self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
 
     def save(self, **fields: Any) -> None:
-        """Change fields of the record, and replace its file atomically."""
+        """Change fields of the record, and replace its file atomically.
+
+        `fields` are attributes of `WorktreeRecord` and their new values.
+        """
         self.record = msgspec.structs.replace(self.record, **fields)
         file = self.checkout.common_dir / RECORDS / f"{self.path.name}.json"
         temporary = file.with_suffix(".new")
