@@ -92,6 +92,7 @@ def _forward_log_records() -> None:
     formatter = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 
     def create_and_forward(*args: Any, **keywords: Any) -> logging.LogRecord:
+        """Create a log record by passing all arguments to the previous factory, and copy it to the job's log."""
         record = create_record(*args, **keywords)
         job = current_job.get()
         if job and record.name:  # `makeLogRecord` begins with an empty record

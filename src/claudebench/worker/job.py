@@ -194,6 +194,7 @@ class Job:
         self._progress = None
         if progress:
             report["progress"], report["message"] = progress
+        # Take only as much output as fits in one call. The rest stays queued for the next report.
         chunks: list[str] = []
         size = 0
         while self._output:

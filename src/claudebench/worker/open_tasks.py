@@ -67,6 +67,7 @@ async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> 
     running = {task["id"] for task in tasks if task["status"] == "in_progress" and task.get("assignedTo") in workers}
 
     def is_expected(task: Mapping[str, Any]) -> bool:
+        """Return whether this instance may soon get the task. A running one counts, because its worker may die."""
         if task["status"] == "in_progress":
             return task["id"] in running
         is_soon = "runAt" not in task or datetime.fromisoformat(task["runAt"]).timestamp() < time() + SOON_S

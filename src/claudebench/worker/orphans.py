@@ -32,6 +32,7 @@ def collect_orphans(execute: Callable[[Job], Awaitable[Any]]) -> Callable[[Job],
         return zombies
 
     async def run(job: Job) -> Any:
+        """Run a job, and reap zombies before and after it, except those whose exit code a running job may need."""
         zombies_at_start[job] = reap()
         try:
             return await execute(job)
@@ -43,6 +44,7 @@ def collect_orphans(execute: Callable[[Job], Awaitable[Any]]) -> Callable[[Job],
 
 
 def _find_zombies() -> set[int]:
+    """Return the ids of all zombie processes, or an empty set unless a child of this one waits to be reaped."""
     import psutil  # noqa: PLC0415 - slow to import
 
     with suppress(ChildProcessError):

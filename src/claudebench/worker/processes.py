@@ -102,6 +102,7 @@ class ProcessPool:
                 self._idle_processes.append(process)
 
     def _has_reached_limit(self, process: FunctionProcess) -> bool:
+        """Return whether a process must be replaced, because it uses too much memory or has run enough tasks."""
         if self._max_memory_mb:
             memory_mb = process.memory_mb()
             if memory_mb > self._max_memory_mb:

@@ -38,6 +38,7 @@ def stopped_by_signals(loop: TaskLoop, within_s: float) -> Iterator[None]:
     running = asyncio.current_task()
 
     def stop() -> None:
+        """Stop gracefully at the first signal, and at once if the loop is already stopping."""
         if loop.is_stopping:
             log.warning("stopping now; other workers get the running tasks")
             if running:
@@ -46,6 +47,7 @@ def stopped_by_signals(loop: TaskLoop, within_s: float) -> Iterator[None]:
             log.warning("stopping; running tasks have %g s to end, a second signal stops at once", within_s)
             loop.stop(within_s)
 
+    # All loops in this process share the signal handlers: the first installs them, and the last removes them.
     if not _stop_callbacks:
         for number in STOP_SIGNALS:
             event_loop.add_signal_handler(number, _stop_all)

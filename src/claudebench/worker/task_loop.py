@@ -219,6 +219,7 @@ class TaskLoop:
         await self._register()
         if self.is_stopping:
             return
+        # Jobs call this, possibly from other threads, to tell `_lend_slots` that they are waiting for other tasks.
         self._on_wait = partial(asyncio.get_running_loop().call_soon_threadsafe, self._waits_changed.set)
         loops = self._send_heartbeats(), self._send_progress(), self._lend_slots(), self.watchdog.run()
         background = [*map(asyncio.create_task, loops)]
@@ -231,6 +232,7 @@ class TaskLoop:
                     break
                 if is_idle and until_empty and await self._is_out_of_work():
                     break
+                # Send the finished jobs' outcomes and claim tasks, or wait until a job ends or a task arrives.
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
         finally:
             self._log.summarise()

@@ -59,10 +59,12 @@ async def run_in_thread(function: Callable[[], Any], interrupt: Callable[[], Non
             interrupt()
         else:
             thread.interrupt()
+        # Remember the thread, so that its stack can be reported if it ignores the interruption.
         _interrupted[asyncio.current_task()] = thread.ident or 0
         await thread.has_ended
         raise
     if isinstance(thread.error, SystemExit | KeyboardInterrupt):
+        # Convert these, because they would end the whole event loop and not only this function.
         raise _exited(thread.error) from thread.error
     if thread.error:
         raise thread.error

@@ -57,6 +57,7 @@ class ValueType:
         return value if type(value) in self._unconverted else self._decode(msgspec.json.encode(value))
 
     def _decode(self, encoded: bytes | msgspec.Raw) -> Any:
+        """Decode JSON as the annotated type, trying a union's decoders in order. Raise TypeError if none fits."""
         problems = []
         for decoder in self._decoders:
             try:

@@ -126,6 +126,7 @@ def _kill_pool(mark: str) -> None:
 
 
 def _find_status(pid: int) -> str:
+    """Return a process's status, such as `running` or `stopped`, or '' if it cannot be read."""
     import psutil  # noqa: PLC0415 - slow to import
 
     try:
@@ -135,7 +136,10 @@ def _find_status(pid: int) -> str:
 
 
 def _call(settings: "WatchdogSettings", method: str, **params: "Any") -> "Any":
-    """Run a command in the worker's name. Return its result, or None if it fails."""
+    """Run a command in the worker's name. Return its result, or None if it fails.
+
+    `params` are the fields of the command's request.
+    """
     from claudebench.client.client import Client  # noqa: PLC0415 - see above
     from claudebench.errors import ClaudeBenchError  # noqa: PLC0415
 

@@ -161,6 +161,7 @@ class Worker:
         """
 
         def declare(name: str, function: Callable[..., Any]) -> TaskFunction[..., Any, Any]:
+            """Register a function for the task type `name`, which defaults to the function's own name."""
             name = name or getattr(function, "__name__", "")
             if not name:
                 raise TypeError(f"{function!r} has no name; state its type, as in `worker.task('mail.send')(mailer)`")
