@@ -197,6 +197,7 @@ def _services(server: Services) -> Iterable[object]:
 
 
 def _background(server: Services) -> Mapping[str, Loop]:
+    """Return the core's background loops by name."""
     return {
         "tailer": server[Tailer].run,
         "pubsub": server[PubSub].run,

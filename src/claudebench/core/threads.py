@@ -64,6 +64,7 @@ class ThreadedFunction:
         try:
             result, error = await call.result
         except asyncio.CancelledError:
+            # A thread cannot be interrupted, so it counts as hung until the function returns.
             if call.is_started:
                 call.is_abandoned = True
                 self._hung += 1

@@ -153,7 +153,10 @@ class Halts:
         return get(("", "")) or get(("", workspace)) or get((member, "")) or get((member, workspace))
 
     async def check_budgets(self, call: Callable[..., Awaitable[object]], **params: object) -> BudgetCheck:
-        """Return the result of `budget.check`. While the store does not reply, no budget stops anything."""
+        """Return the result of `budget.check`. While the store does not reply, no budget stops anything.
+
+        `call` runs a command by name, and `params` are the parameters of `budget.check`.
+        """
         if self.budgets:
             with suppress(ClaudeBenchError, TimeoutError):
                 async with asyncio.timeout(self.timeouts.budget_check_s):

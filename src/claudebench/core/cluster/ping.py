@@ -65,6 +65,7 @@ class PingConnection:
         return await asyncio.open_connection(url.hostname, url.port or HTTP_PORT)
 
     async def _request_name(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
+        """Send the ping request, and return the server's name from the response headers, or '' if they have none."""
         writer.write(self._request)
         head = await reader.readuntil(b"\r\n\r\n")
         _status_line, *header_lines = head.lower().split(b"\r\n")

@@ -420,6 +420,7 @@ class Consumer:
                 await self._handle_retry(partition)
             if not partition.waiting:
                 continue
+            # A subclass can hold the next event back, and sets `turn` when it may start.
             if not self._is_turn(partition):
                 partition.turn.clear()
                 await partition.turn.wait()

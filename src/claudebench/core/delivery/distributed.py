@@ -58,12 +58,14 @@ class LiveConsumer(Consumer):
         config = self._config
         self._last_received = event.id
         if event.type == DEAD_RETRIED and event.subject == config.name:
+            # A retry of this group's dead letters was requested.
             self._schedule_retries()
         if not config.accepts(event.type):
             return
         partition = self.held.get(partition_of(event.ordering_key, config.partitions))
         if not partition or partition.is_revoked or parse_position(event.id) <= parse_position(partition.seen):
             return
+        # While the partition is still catching up from the log, set published events aside to keep the order.
         queue = partition.waiting if partition.is_live else self._early[partition.cursor.partition]
         if len(queue) >= WAITING_MAX or self._queued_bytes >= BYTES_MAX:
             self._losses.dropped += 1
@@ -158,6 +160,7 @@ class DistributedEventBus:
             self._dependencies.pubsub.unsubscribe(self._channel)
 
     def _receive(self, data: bytes) -> None:
+        """Decode a Pub/Sub message and offer its event to every consumer. An invalid message counts as dropped."""
         try:
             position, *fields = _decode_published(data)
             event = decode_event(position, [field.encode() for field in fields])

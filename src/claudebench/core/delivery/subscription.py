@@ -425,6 +425,7 @@ def _encode_trace_context(event: Event) -> bytes:
 
 
 async def _call_handler(handler: Handler, event: Event, delivery: Delivery) -> BaseException | None:
+    """Run a subscriber's handler, and return its exception, or None on success. Only cancellation is raised."""
     try:
         await handler(event, delivery)
     except asyncio.CancelledError:

@@ -143,6 +143,7 @@ class Etcd:
             self._fail_over(node, error)
             if may_be_applied:
                 raise Unavailable(self.problem, outcome="unknown", retryAfterMs=500, reason="etcd")
+        # Every node failed. Let further calls fail at once for a while, instead of waiting for timeouts.
         if monotonic() >= self._paused_until_s:
             self._paused_until_s = monotonic() + PAUSE_S
         raise Unavailable(self.problem, retryAfterMs=500, reason="etcd")

@@ -155,6 +155,7 @@ class Documents:
         """
 
         async def step() -> None:
+            """Append the outbox events of the document heads that have changed since the previous round."""
             (reply,) = await self.etcd.read({**self.etcd.keys("heads/"), "min_mod_revision": self._relayed + 1})
             await check_engine()
             for entry in self.etcd.values(reply):

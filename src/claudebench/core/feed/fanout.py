@@ -245,6 +245,7 @@ class WorkspaceFeed:
             listener.full_since = monotonic()
 
     def _write(self, listener: FeedListener, portion: list[Frame]) -> None:
+        """Send a listener the frames that match its type filter, in one write."""
         encoder = listener.sink.encoder
         encoded = [frame.encode_with(encoder) for frame in portion if listener.type_filter.match(frame.type)]
         if encoded:

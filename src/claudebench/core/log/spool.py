@@ -211,6 +211,7 @@ class Spool:
         return bool(reports)
 
     def _drop_report(self, type_: str, workspace: str, dropped: DroppedEvents) -> SpooledEvent:
+        """Build the event that reports how many of a workspace's events the spool dropped, and when."""
         payload = {
             "count": dropped.kinds.total(),
             "unknown": dropped.unknown,

@@ -235,6 +235,7 @@ class ComponentMembers:
     until_s: float = 0.0
 
     async def __call__(self) -> Sequence[str]:
+        """Return the names of the component's member processes, cached for `MEMBERS_EVERY_S`."""
         if monotonic() >= self.until_s:
             snapshot = await self.components.show(self.workspace, self.component)
             self.processes = [member.process for member in snapshot.members]

@@ -240,6 +240,7 @@ class Switchover:
         pending = snapshot.members_not_in(wanted)
         if not pending:
             return (NEXT_STEP[phase],)
+        # Some members are not ready. Give up if this phase or the whole switchover has taken too long.
         phase_s = (snapshot.now_ms - desired.since_ms) / 1000
         is_late = monotonic() > active.until_s
         if phase is SwitchoverPhase.VERIFYING:

@@ -301,6 +301,7 @@ class _SqliteBackend:
         self._thread.stop()
 
     def _run_in_transaction(self, work: Callable[[Connection], T]) -> T:
+        """Run `work` in a transaction, opening the database on first use. Fail if its file was removed or replaced."""
         if self._engine is None:
             self._engine = _sqlite_engine(self._path, self._begin)
             self._inode = self._path.stat().st_ino
@@ -326,6 +327,7 @@ class _SqliteBackend:
 
 
 def _rename_database(path: Path) -> Path:
+    """Move a damaged SQLite database and its WAL files aside, and return the database's new path."""
     new_path = path.with_name(f"{path.name}.damaged-{datetime.now(UTC):%Y%m%d-%H%M%S}")
     for suffix in ("", "-wal", "-shm"):
         with suppress(FileNotFoundError):
@@ -411,6 +413,7 @@ class _PostgresBackend:
 
 
 def _postgres_engine(url: str, name: str) -> AsyncEngine:
+    """Create an engine with a single connection. `name` is its role, `WRITER` or `READER`."""
     import asyncpg  # noqa: PLC0415 - an optional dependency
     from sqlalchemy.ext.asyncio import create_async_engine  # noqa: PLC0415
 

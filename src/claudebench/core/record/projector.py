@@ -340,6 +340,7 @@ class Projector:
             self._finish_rebuild()
             self._clear_error()
         except (PositionConflict, Stale):
+            # The cached positions can no longer be trusted, so the next round loads them again.
             self.progress.clear()
         except ClaudeBenchError as error:
             await self._handle_error(error)

@@ -76,6 +76,7 @@ class RecordRetention:
             age_ms = int(age_ms * AGE_FACTOR)
 
     async def _expire_workspace(self, workspace: str, upto: StreamId) -> None:
+        """Delete a workspace's expired projection rows, audit entries and events, up to the log position `upto`."""
         projector = self.projector
         for projection in projector.projections:
             await projection.expire(projector.database, workspace, upto)

@@ -107,6 +107,7 @@ class ResultCache:
     ) -> Any:
         """Return a stored result, wait for the result of an equal call, or run the function."""
         key = self._key(call)
+        # Callers must see their own writes, so a result from before the caller's last change is not reused.
         last_change = self._own_changes.last(call.caller)
         while True:
             stored = self._results.get(key)
@@ -121,6 +122,7 @@ class ResultCache:
             began_ns = perf_counter_ns()
             await asyncio.wait((execution.ended,))
             record_wait("an equal call", began_ns)
+            # If the equal call was cancelled, start over.
             if not execution.ended.cancelled():
                 return execution.ended.result()
 

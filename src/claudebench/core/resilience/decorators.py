@@ -184,6 +184,7 @@ def resilient(policy: Policy) -> Decorator:
         raise TypeError("resilient needs a policy; write @resilient(Policy())")
 
     def decorate(function: F) -> F:
+        """Wrap a function so that its calls obey the policy. Stacked decorators merge into one wrapper."""
         if not inspect.iscoroutinefunction(function):
             raise TypeError(
                 f"{function!r} is not an async function; put the decorator directly above `async def`, and run "

@@ -78,6 +78,7 @@ class CallDemands:
     def find(self, call: PolicyCall) -> Demand:
         """Return the quotas and the circuit of a call."""
         rates = self.overrides.get(call.workspace, self._rates) if call.is_limited else ()
+        # A caller's demand is cached until the rate limits change, unless a key depends on the call's arguments.
         cached = self._known.get(call.caller)
         if cached:
             cached_rates, demand = cached

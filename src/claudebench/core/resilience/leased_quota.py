@@ -80,7 +80,12 @@ class LeasedQuota:
         return is_running_low and now_s >= self.next_at_s and self.request is None
 
     def wanted(self) -> tuple[int, int]:
-        """Return how many calls to lease now, and how many to reserve for the next turn if the quota is used up."""
+        """Return how many calls to request from the store: for use now, and for later if the quota is used up.
+
+        Servers share a used-up quota in turns: each reserves the calls that refill during about `TURN_S` seconds. The
+        second number is the size of that reservation.
+        """
+        # `self.calls` counts the calls that this server has leased but not used yet.
         room = self.held_max - self.calls
         # Not all waiting calls at once, so that servers that start together get equal shares.
         wanted_now = room + min(len(self.waiters), self.held_max)

@@ -21,7 +21,10 @@ CallKey = Callable[..., str]
 
 
 def _check_types(part: object, **types: tuple[type, ...]) -> None:
-    """Refuse a field of another type when a policy is declared, not at the first call."""
+    """Refuse a field of another type when a policy is declared, not at the first call.
+
+    `types` maps each field name of `part` to its allowed types.
+    """
     for name, expected in types.items():
         value = getattr(part, name)
         if not isinstance(value, expected):

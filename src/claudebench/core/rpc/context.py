@@ -277,7 +277,7 @@ class Context:
         return change.result
 
     async def call(self, command: str, **params: Any) -> Any:
-        """Run another command for the same caller and return its result.
+        """Run another command with the parameters `params` for the same caller, and return its result.
 
         Raises:
             ClaudeBenchError: the command failed.

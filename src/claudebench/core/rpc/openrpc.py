@@ -79,6 +79,7 @@ class ApiDescription:
 
     @cached_property
     def document(self) -> Document:
+        """Build the OpenRPC document that describes all registered commands."""
         commands = [bound.command for bound in self.registry.all()]
         types = [type_ for command in commands for type_ in (command.input, command.output)]
         refs, schemas = msgspec.json.schema_components(types, ref_template=SCHEMAS)

@@ -76,6 +76,7 @@ class HandlerRegistry:
                 self._add_tool(command)
 
     def _add_tool(self, command: CommandSpec) -> None:
+        """Register a command under its MCP tool name, which must be unique."""
         other = self.tools.setdefault(command.tool_name, command)
         if other is not command:
             raise SettingsError(

@@ -143,6 +143,7 @@ class SecurityEventRecorder:
         if event.outcome == "refused":
             self.denied[event.kind] += 1
         key = _ThrottleKey(event.type, event.workspace, event.trace.person + event.caller)
+        # To bound memory, callers beyond the limit share one counter.
         if key not in self._callers and len(self._callers) >= CALLERS_MAX:
             key = _ThrottleKey(event.type, self._workspace, OTHERS)
         throttle = self._callers.get(key)
@@ -203,6 +204,7 @@ class SecurityEventRecorder:
 
 
 def _command_event(type_: str, command: str, caller: Caller, kind: str, **more: Any) -> SecurityEvent:
+    """Build a security event about a call of a command. `more` sets further fields of `SecurityEvent`."""
     who = caller.identity
     instance = caller.metadata.instance_id
     # A caller must not be able to cause events in a workspace that it may not use.
@@ -214,6 +216,7 @@ def _command_event(type_: str, command: str, caller: Caller, kind: str, **more: 
 
 
 def _payload(event: SecurityEvent, kinds: Counter[str], caller: str) -> dict[str, Any]:
+    """Return the payload that summarises a caller's events: their counts by kind, and the details of `event`."""
     fields = {
         "caller": caller,
         "outcome": event.outcome,

@@ -287,6 +287,7 @@ class DataDir:
 
 
 def _try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
+    """Lock a file without waiting. Return False if a conflicting lock is held."""
     try:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -56,6 +56,7 @@ class DiskReserve:
             logger.warning("the disk is full; the reserve of %d MB was released", RESERVE_BYTES // 2**20)
 
     def _allocate(self) -> None:
+        """Create the reserve file, so that it occupies `RESERVE_BYTES` of real disk space."""
         with os.fdopen(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             if hasattr(os, "posix_fallocate"):
                 os.posix_fallocate(file.fileno(), 0, RESERVE_BYTES)

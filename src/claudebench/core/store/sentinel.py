@@ -63,6 +63,7 @@ async def _find_primary(sentinels: Sentinels) -> Primary:
     """Query all Sentinels at once, and return the primary with the highest epoch among the first replies."""
 
     async def ask(seed: tuple[str, int]) -> Primary | Exception:
+        """Return the primary that one Sentinel reports, or the error from asking it."""
         try:
             async with aclosing(_poll(sentinels, seed)) as replies:
                 return await anext(replies)
@@ -73,6 +74,7 @@ async def _find_primary(sentinels: Sentinels) -> Primary:
     try:
         for reply in asyncio.as_completed(tasks):
             if isinstance(await reply, Primary):
+                # The first reply may be outdated, so give the other Sentinels a moment to report a newer primary.
                 await asyncio.wait(tasks, timeout=OTHERS_WITHIN_S)
                 break
         results = [task.result() for task in tasks if task.done()]

@@ -112,6 +112,7 @@ class EmbeddedStore:
                 await self._adopt(orphan)
             else:
                 await self._start_new(engine)
+            # Set disk space aside for the case that the disk fills up.
             self.reserve.check()
             if self.durability == "everysec":
                 fsync_thread = FsyncThread(self.data_dir.path / APPEND_ONLY, self.reserve.check)
@@ -348,6 +349,7 @@ class EmbeddedStore:
                 await asyncio.wait_for(self._wait_for_exit(), STOP_WITHIN_S)
 
     def _signal(self, number: signal.Signals) -> None:
+        """Send a signal to the store's process, whether started or adopted, if it is still running."""
         with suppress(ProcessLookupError):
             if self._process:
                 self._process.send_signal(number)

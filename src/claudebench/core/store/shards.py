@@ -46,6 +46,7 @@ class Shard(Connection):
     """The connection to one node. With `workspace`, it is to whichever node has that workspace."""
 
     def __init__(self, router: ShardRouter, address: StoreAddress, workspace: str = "", **options: Any) -> None:
+        """Create a connection to one node. `options` are the keyword arguments of `Connection`."""
         super().__init__(address, router.scripts, **options)
         self._router = router
         self._workspace = workspace
@@ -97,6 +98,7 @@ class ShardRouter(Connection):
     """
 
     def __init__(self, address: StoreAddress, scripts: Sequence[LuaScript] = (), **options: Any) -> None:
+        """Create a router without connecting. `options` are the keyword arguments of `Connection`."""
         super().__init__(address, scripts, **options)
         self.is_cluster = True
         self._options = options
@@ -165,6 +167,7 @@ class ShardRouter(Connection):
         self._resend_all()
 
     def run(self, script: LuaScript, workspace: str, *arguments: Argument, **options: Any) -> asyncio.Future[Any]:
+        """Run a script on the workspace's shard. `options` are the keyword arguments of `Connection.run`."""
         return self._route(workspace, lambda shard: shard.run(script, workspace, *arguments, **options))
 
     def change(self, script: LuaScript, origin: Origin, *arguments: Argument) -> asyncio.Future[Any]:
@@ -201,6 +204,7 @@ class ShardRouter(Connection):
         shard = self._slots[slot]
 
         def on_reply(reply: asyncio.Future[Any]) -> None:
+            """Pass the reply to the caller. If the slot has moved, request the new topology and queue a resend."""
             error = reply.exception()
             if result.done():
                 return
@@ -213,6 +217,7 @@ class ShardRouter(Connection):
                 result.set_result(reply.result())
 
         def resend(moved: Unavailable) -> None:
+            """Send the call to the slot's new shard. Fail it if there is none, or if a later call overtook it."""
             last_number, last_shard = self._last_calls[slot]
             is_overtaken = last_number > number and last_shard is not shard  # a workspace keeps the order of its calls
             if result.done():

@@ -188,6 +188,7 @@ class Rotation:
     _last_round_s: float = field(default_factory=monotonic)
 
     def __call__(self) -> list[str]:
+        """Return the workspaces for this round: all active ones, and the next few known ones in rotation."""
         if not self._idle:
             self._idle.extend(self.workspaces.known())
         count = min(int((monotonic() - self._last_round_s) * IDLE_PER_S), len(self._idle))

@@ -87,6 +87,7 @@ class GarbageCollectorMonitor:
             gc.callbacks.remove(self._record)
 
     def _record(self, phase: str, _: Mapping[str, int]) -> None:
+        """Time a garbage collection in microseconds. The collector calls this at its start and at its end."""
         now_ns = perf_counter_ns()
         if phase == "start":
             self._began_ns = now_ns

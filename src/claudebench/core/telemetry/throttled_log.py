@@ -27,12 +27,14 @@ class ThrottledLog:
         """Return a throttled logger that writes to the server's log at a level such as `warning`."""
 
         def write(event: str, **fields: Any) -> None:
+            """Log a message with `fields` as its structured key-value pairs."""
             # Get the logger for each line: instances are created on import, before logging is configured.
             getattr(structlog.get_logger("claudebench"), level)(event, **fields)
 
         return cls(write)
 
     def __call__(self, event: str, **fields: Any) -> None:
+        """Log a message with the structured `fields`, at most once per `EVERY_S`. Count the skipped messages."""
         now = self._clock()
         if now < self._next:
             self._left_out += 1
