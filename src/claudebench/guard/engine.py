@@ -125,6 +125,7 @@ class Guard:
         return ExplainedDecision(kind, tuple(checked), decision, language_of(call))
 
     def _deny_after_error(self, call: ToolCall, error: Exception) -> Decision:
+        """Report an internal error of the guard, and deny the call that it could not check."""
         if self._on_error is not None:
             with suppress(Exception):
                 self._on_error(call, error)

@@ -47,6 +47,7 @@ class ToolCall(msgspec.Struct, frozen=True):
 
 
 def _texts(value: object) -> Iterator[str]:
+    """Yield every string in a JSON value at any depth, except for object keys."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, (dict, list)):

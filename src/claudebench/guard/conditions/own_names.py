@@ -44,6 +44,7 @@ def names_other(match: CommandMatch, command: ShellCommand, context: ScriptConte
         return not {call.own_instance, short_name}.issuperset(_INSTANCE.findall(text))
     if workspaces := {name.removesuffix(EXACT) for name in _WORKSPACE.findall(text)}:
         return not workspaces <= {call.own_workspace, without_hash(call.own_workspace)}
+    # No workspace is named, so the directory decides.
     directory = context.paths.absolute(".", command.directory)
     if "claudebench" not in (command.program, *command.words[1:3]) or directory == call.cwd:
         return False

@@ -438,6 +438,7 @@ def _changed_by_git(command: ShellCommand) -> Iterator[PathChange]:
     if verb in ("add", "stage", "commit"):
         yield from _staged(verb, operands, arguments)
         return
+    # Pathspecs such as `.` are left to the rules for shared checkouts.
     operands = [path for path in operands if path not in _WHOLE_TREE]
     if verb == "checkout":
         yield from (PathChange(path, "existing") for path in operands)

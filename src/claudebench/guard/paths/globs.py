@@ -27,6 +27,7 @@ class Globs:
     """
 
     def __init__(self, globs: tuple[str, ...]) -> None:
+        """Group the globs by their cheapest test: equality, prefix, suffix, substrings or a regular expression."""
         self.has_globs = bool(globs)
         self._exact: set[str] = set()
         self._parts: list[list[str]] = []  # globs such as `a*b*c`, split at their stars

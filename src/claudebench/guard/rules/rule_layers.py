@@ -157,6 +157,7 @@ def _with_layer(outer: Mapping[str, Rule], layer: RuleLayer) -> dict[str, Rule]:
     for rule in layer.file.rules:
         if rule.id in rules:
             raise SettingsError(f"{layer.path}: rule {rule.id!r} exists already; use [[override]] to change it")
+        # An unsigned file may only add restrictions, so its rules lose whatever could loosen other rules.
         rules[rule.id] = rule if layer.may_loosen else _restricted(rule)
     if layer.may_loosen:
         for exception in layer.file.exceptions:

@@ -56,6 +56,7 @@ class RuleSigner:
         temporary.replace(self._path)
 
     def _sign(self, path: str, text: str) -> str:
+        """Return the HMAC of a rules file's path and text, keyed with the operator token."""
         try:
             token = self._token_path.read_bytes().strip()
         except OSError:
