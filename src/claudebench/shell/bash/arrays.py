@@ -44,6 +44,7 @@ def expand_array(visitor: Visitor, text: str, *, quoted: bool) -> str | None:
     if match is None:
         return None
     items = _items(visitor, match)
+    # `"${a[@]}"` gives one word per item, whereas `"${a[*]}"` joins the items into one word.
     one_word_per_item = quoted and "@" in text
     if items is None or (one_word_per_item and any(not item.text for item in items)):
         visitor.sure = False

@@ -95,6 +95,7 @@ def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, 
 
 def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, appends: bool) -> list[tuple[str, str]]:
     """Evaluate `name=(...)` or `name+=(...)`. The array stays unknown unless all its elements can be tracked."""
+    # While expanding the elements, collect the commands whose output they contain.
     outer_sources = visitor.value_sources
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:
@@ -107,6 +108,7 @@ def _assign_array(visitor: Visitor, name: str, words: list[ShellWord], *, append
     if appends:
         items = current.items_from(0) + items
         sources = visitor.scope.sources.get(name, ()) + sources
+    # Store an unknown value first, and replace it below if the elements can be tracked.
     _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), sources)
     is_unknown = name in visitor.state.variables_with_attributes or any(
         has_substitution(word.text) or _SUBSCRIPT.match(word.text) for word in elements

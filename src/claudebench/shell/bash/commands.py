@@ -60,6 +60,7 @@ _DATABASE_CLIENTS = frozenset({
 def visit_simple_command(visitor: Visitor, node: SimpleCommand) -> None:
     """Follow a command, and again for each other value that its variables may have."""
     command = CommandBuilder(wrappers=visitor.outer.wrappers, wrapper_spans=visitor.outer.wrapper_spans)
+    # Fast path: the command needs no expansion.
     if _add_plain_words(visitor, node, command):
         follow_command(visitor, command)
         return

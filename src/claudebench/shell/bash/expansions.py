@@ -62,6 +62,7 @@ def expand_parameter(visitor: Visitor, node: ParameterExpansion) -> str:
         return _expand_value(visitor, name, quoted=quoted)
     if operator in _DEFAULT_OPERATORS:
         return _with_default(visitor, node)
+    # The result is not needed, but the operand may run commands, which must be recorded.
     _expand_operand(visitor, node)
     visitor.sure = False
     if operator in _STRIP_OPERATORS:

@@ -29,12 +29,14 @@ def call(caller: Visitor, name: str, command: CommandBuilder) -> None:
     """Visit every definition of a function with the call's arguments, input and environment."""
     arguments = word_values(command.words[1:])
     sources = command.value_sources + substitutions_of(command.words[1:])
+    # Assignments before the name, as in `A=1 f`, are exported only during the call.
     exported = {key for key, _ in command.assignments} - caller.scope.exported
     caller.scope.exported |= exported
     stdin = caller.scope.stdin
     caller.scope.stdin = command.stdin or caller.scope.stdin
     for visitor, function in list(caller.state.functions[name]):
         if not caller.state.exceeds_step_limit() and _may_follow(visitor, function, arguments):
+            # The visitor that saw the definition visits the body, but with the caller's variables.
             defining_scope = visitor.scope
             visitor.scope = caller.scope
             with caller.scope.local_variables():

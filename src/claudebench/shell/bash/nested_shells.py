@@ -88,10 +88,12 @@ def visit_nested_script(
     first_command = len(visitor.state.commands)
     is_unclear = has_unknown(text) and not _has_harmless_values(visitor, command)
     if is_unclear:
+        # Write unknown parts as `$_`, so that they stay unknown when the text is parsed.
         text = insert_variables(text)
         if not lenient:
             visitor.state.mark_uncertain("a shell runs text that is known only at run time")
     if "~" in text and "HOME" in visitor.code:
+        # A quoted `~` may be the value of "$HOME". Move it out of the quotes, so that it expands again.
         text = _QUOTED_HOME.sub(r"~\1", text)
     visitor.state.bytes += len(text)
     if visitor.nested >= NESTED_MAX or visitor.state.bytes > SOURCE_BYTES_MAX - LINE_BYTES_MAX:
@@ -164,6 +166,7 @@ def shell(visitor: Visitor, command: CommandBuilder) -> None:
     if command.name == "nu" and any(_NUSHELL_EXECUTE.match(word.text) for word in command.words):
         visitor.state.mark_uncertain(NUSHELL_CODE)
     if command.name in ("fish", "nu"):
+        # Rewrite `--command=CODE` as `-c CODE`.
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])
     kind, index = _locate_shell_code(command.words)
     word = command.words[index] if index < len(command.words) else None
@@ -175,6 +178,7 @@ def shell(visitor: Visitor, command: CommandBuilder) -> None:
     elif kind == "stdin":
         follow_stdin_script(visitor, command, [command.words[0], *command.words[index:]])
     elif word is not None and word.substitutions != EMPTY_RANGE:
+        # The script comes from another command, as in `bash <(curl ...)`.
         _check_generated_code(visitor, word.substitutions)
     elif word is not None and word.text.startswith(_DESCRIPTORS):
         visitor.state.mark_uncertain("a shell reads commands from a file descriptor")

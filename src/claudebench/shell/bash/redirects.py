@@ -18,11 +18,13 @@ def add_redirect(visitor: Visitor, node: ShellRedirection, command: CommandBuild
     operator = node.operator
     is_stdin = node.descriptor.strip("0") == ""
     if operator.startswith("<<"):
+        # A here-document or here-string: the target is the input text itself.
         word = expand_unsplit(visitor, node.target)
         text = f"{word.text}\n" if operator == "<<<" else word.text
         if is_stdin:
             command.stdin = Stdin(text if word.sure else None, word.substitutions, unknown=not word.sure, likely=text)
         return
+    # `source` will be the commands that run inside the target, as in `< <(ls)`.
     first = len(visitor.state.commands)
     targets = [word.text for word in expand_word(visitor, node.target)]
     command.redirects += [Redirect(operator, target) for target in targets]

@@ -89,6 +89,7 @@ def _exits(statements: Sequence[Statement]) -> bool:
 
 def visit_case(visitor: Visitor, node: CaseStatement) -> None:
     """Visit each branch with the variables and the directory from before it."""
+    # Expand these words only to record the commands that they run.
     for word in (node.word, *(pattern for item in node.items for pattern in item.patterns)):
         expand_unsplit(visitor, word)
     if any(item.falls_through for item in node.items):
@@ -103,6 +104,7 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
         scope.directory = directory
         visitor.visit_statements(item.statements)
         outcomes.append(scope.variables)
+    # Without a final `*)`, possibly no branch runs, and the variables keep their earlier values.
     last_pattern = node.items[-1].patterns[0] if node.items else None
     matches_all = last_pattern is not None and last_pattern.literal == "*" and not last_pattern.parts[0].is_quoted
     scope.variables = _merge_branches(outcomes if matches_all else [*outcomes, variables_before])
@@ -151,8 +153,10 @@ def _runs_what_it_writes(visitor: Visitor, node: WhileLoop, files: set[str]) -> 
 
 def visit_for(visitor: Visitor, node: ForLoop) -> None:
     """Visit the body of a `for` loop once for each value that its variable may take."""
+    # An earlier iteration may have changed any variable that the body sets.
     visitor.scope.mark_mentioned_uncertain(node.source)
     words = node.words or []
+    # While expanding the list, collect the commands whose output it contains.
     outer_sources = visitor.value_sources
     visitor.value_sources = {}
     with visitor.collect_ambiguous() as ambiguous:

@@ -130,6 +130,7 @@ def _expand(line: str, variables: dict[str, str]) -> str:
     """Replace references to variables. The shell expands those that the file does not set."""
 
     def value(reference: re.Match[str]) -> str:
+        """Return the replacement for one reference. A variable that the file does not set becomes `${NAME}`."""
         name = reference["name"] or reference["braced_name"]
         if not name:
             return "$" if reference["dollar"] else _UNKNOWN_VALUE

@@ -84,6 +84,7 @@ def _unwrap(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedW
     name = command.name
     with visitor.inside_directory(_directory(words[1:index], wrapper) if wrapper.chdir else None):
         if name == "env" and scripts:
+            # `env -S TEXT` splits the text into further arguments of `env`.
             _unwrap(visitor, command, [words[0], *_split_string(visitor, scripts[0]), *rest], wrapper)
         else:
             for code in scripts:
@@ -91,6 +92,7 @@ def _unwrap(visitor: Visitor, command: CommandBuilder, words: Sequence[ExpandedW
             if wrapper.lines:
                 _follow_command_lines(visitor, command, rest)
             elif wrapper.same_program:
+                # The operands are arguments of the same program, as in `yarn workspace api add x`.
                 _follow_operands(visitor, command, (), [command.words[0], *rest] if rest else ())
             elif not wrapper.joined:
                 _follow_operands(visitor, command, words[1:index], rest)
@@ -181,6 +183,7 @@ def _wrapped_words(words: Sequence[ExpandedWord], index: int, wrapper: Wrapper) 
     if marker is not None:
         return words[marker + 1 :]
     if wrapper.anywhere:
+        # This wrapper never takes a command as an operand.
         return ()
     entrypoint = _entrypoint(words[1:index], wrapper.entrypoint) if wrapper.entrypoint else []
     operands = words[index + wrapper.skip :]
@@ -190,6 +193,7 @@ def _wrapped_words(words: Sequence[ExpandedWord], index: int, wrapper: Wrapper) 
         entrypoint = _image_program(words[index])
     rest = [*entrypoint, *operands]
     if wrapper.versioned and rest:
+        # Turn a package name, as in `npx rimraf@5`, into the name of its program.
         package = _PACKAGE.sub(r"\1", rest[0].text)
         rest[0] = replace(rest[0], text=PACKAGE_PROGRAMS.get(package, package))
         if rest[1:] and rest[1].text == "--":

@@ -78,6 +78,7 @@ def _first_brace_group(raw: str) -> tuple[int, int, list[str]] | None:
                     delimiters.append(index)
                     return start, index + 1, [raw[left + 1 : right] for left, right in pairwise(delimiters)]
                 if _NUMBERS.fullmatch(content) or _LETTERS.fullmatch(content):
+                    # A range such as `{1..9}` is not enumerated: it becomes one unknown word.
                     return start, index + 1, [UNKNOWN_NONEMPTY]
                 break
     return None

@@ -25,7 +25,7 @@ class Wrapper(msgspec.Struct, frozen=True):
 
 
 def _wrapper(values: str = "", skip: int = 0, *, code: str = "", tail: str = "", **fields: bool) -> Wrapper:
-    """Build a `Wrapper` from space-separated option names."""
+    """Build a `Wrapper` from space-separated option names. `fields` sets its boolean fields, such as `joined`."""
     wrapper = Wrapper(frozenset(values.split()), skip, frozenset(code.split()), frozenset(tail.split()))
     return replace(wrapper, **fields)
 

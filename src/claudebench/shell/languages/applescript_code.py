@@ -48,6 +48,7 @@ _NESTED_MAX = 4
 
 def read_applescript(effects: SideEffects, code: str, nested: int = 0) -> None:
     """Record the shell code and the deletions in AppleScript, or in JavaScript for the same objects."""
+    # Remove comments, and join lines that end with AppleScript's continuation character.
     code = _COMMENT.sub(lambda match: match[1] or " ", code).replace("\u00ac\n", " ")
     calls = [match for pattern in (_ASSIGNED, _RUNS_SHELL, _RUNS_CODE, _DELETES) for match in pattern.finditer(code)]
     if len(calls) > _CALLS_MAX or nested > _NESTED_MAX:
@@ -89,6 +90,7 @@ def _evaluate(code: str, index: int, values: dict[str, str]) -> str:
         if term["text"]:
             text = _ESCAPED.sub(lambda match: _ESCAPES.get(match[1], match[1]), term["text"][1:-1])
         if term["quoted"]:
+            # `quoted form of` makes one shell word. A leading `$HOME` must still expand.
             home = '"$HOME"' if text and text.startswith("$HOME") else ""
             parts.append('"$_"' if text is None else home + quote_word(text.removeprefix("$HOME")))
         else:

@@ -178,6 +178,7 @@ class _PythonReader:
                 return
         calls = [node for node in nodes if isinstance(node, ast.Call)]
         called = {id(call.func) for call in calls}
+        # Find what the names in the code stand for, so that calls and their arguments can be resolved.
         self._bind_all(nodes, calls, called)
         for call in calls:
             if self.name(call.func) == "os.chdir":

@@ -222,6 +222,7 @@ def _unescape(match: re.Match[str]) -> str:
 
 def _report_call(effects: SideEffects, syntax: ScriptLanguage, code: str, match: re.Match[str]) -> None:
     """Record the side effect of the call whose function name is `match`."""
+    # The name of the pattern's matching group says what the function does: "trees" deletes recursively.
     kind = match.lastgroup or ""
     if kind == "opens":
         _open(effects, _statement_literals(code, match.end(), syntax))

@@ -81,6 +81,7 @@ def interpret(visitor: Visitor, command: CommandBuilder) -> None:
         scripts = [stdin.text] if stdin.text is not None else []
     arguments = _command_in_arguments(command.words, scripts) if interpreter.language == "perl" else None
     if arguments is not None:
+        # The Perl code runs its arguments as a command, so treat Perl as a wrapper.
         follow_wrapped_command(visitor, command, arguments, command.name)
         return
     if scripts:
@@ -177,6 +178,7 @@ def _find_code(interpreter: _Interpreter, words: Sequence[str]) -> tuple[list[st
     index = 1
     while index < len(words) and words[index].startswith("-") and words[index] not in ("-", "--"):
         name, equals, value = words[index].partition("=")
+        # `code` is None unless the option carries code, as `-c` does. `takes_value` means that it uses the next word.
         code, takes_value = _option_code(interpreter, words[index])
         if name in interpreter.long:
             code = value

@@ -94,6 +94,7 @@ class _StatementParser(BashWordParser):
             self.fail(f"`{token}` is missing")
 
     def _require_word(self) -> ShellWord:
+        """Skip blanks and read a word. Report a syntax error if there is none."""
         self._peek()
         word = self.read_word()
         if not word.parts:
@@ -263,6 +264,7 @@ class _StatementParser(BashWordParser):
         return statements
 
     def _read_if(self) -> IfStatement:
+        """Read what follows `if` as pairs of condition and body. An `else` branch has an empty condition."""
         branches = [(self._read_until("then"), self.read_statements("elif", "else", "fi"))]
         while self._take("elif"):
             branches.append((self._read_until("then"), self.read_statements("elif", "else", "fi")))
@@ -298,6 +300,7 @@ class _StatementParser(BashWordParser):
         return self._read_until("done")
 
     def _read_case(self) -> CaseStatement:
+        """Read what follows `case`, including `esac`. A branch that ends with `;&` or `;;&` falls through."""
         statement = CaseStatement(self._require_word(), [])
         self._peek_after_newlines()
         self._require("in")

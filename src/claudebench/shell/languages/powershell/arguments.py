@@ -91,6 +91,7 @@ def bind(parameters: Parameters, arguments: Sequence[Argument], piped: Value, *,
     remaining = iter(arguments)
     for argument in remaining:
         if argument.splatted:
+            # `@name` passes a hashtable's entries as named arguments, and any other value by position.
             entries = (argument.value and argument.value.entries) or {}
             values |= {parameters.find(name) or name: value for name, value in entries.items()}
             if argument.value and not entries:
@@ -103,6 +104,7 @@ def bind(parameters: Parameters, arguments: Sequence[Argument], piped: Value, *,
         elif name in parameters.switches:
             values[name] = argument.value or Value(("True",))
         else:
+            # The value is attached, as in `-Path:x`, or is the next argument.
             following = argument if argument.value else next(remaining, argument)
             values[name] = following.value or Value((following.option,))
     return Bound(values, piped)

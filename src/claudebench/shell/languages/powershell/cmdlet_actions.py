@@ -49,6 +49,7 @@ def _files(value: Value) -> list[str]:
 def remove(shell: PowerShellVisitor, bound: Bound) -> Value:
     """Record `Remove-Item` as `rm`, or as `find -delete` if it is recursive and filtered."""
     files = _files(union((bound.paths(), bound.get("rest"))))
+    # Code written for cmd, such as `rd /s /q x`, has switches among its paths. Treat it as recursive.
     paths = [path for path in files if not _CMD_SWITCH.fullmatch(path)]
     has_cmd_switch = len(paths) < len(files)
     recursive = bound.has("recurse") or has_cmd_switch

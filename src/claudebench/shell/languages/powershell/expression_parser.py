@@ -125,6 +125,7 @@ class ExpressionParser(TextReader, ABC):
             return Array((operand,)) if operator[0] == "," else Operation((operator[0].lower(),), (operand,))
         if self.next() != "[":
             return self.members(self.primary())
+        # `[` begins an attribute, which is skipped, a cast such as `[int]$x`, or a type such as `[IO.File]`.
         name = self.take(TYPE)
         if name is None:
             self.attribute()
@@ -201,6 +202,7 @@ class ExpressionParser(TextReader, ABC):
                 self.expect(",")
 
     def hashtable(self) -> Expression:
+        """Parse `@{ key = value; ... }`."""
         self.expect("@{")
         entries: list[tuple[Expression, Statement]] = []
         while True:

@@ -69,6 +69,7 @@ def launch(visitor: Visitor, command: CommandBuilder) -> None:
         code = " ".join(word.text for word in rest)
         names = command.unknown_variables
         if len(names) == 1 and names[0] in _MEANT_FOR_POWERSHELL and len(visitor.state.commands) <= 1:
+            # Bash would expand this variable, but it was meant for PowerShell, so put its name back.
             code = code.replace(UNKNOWN, f"${names[0]}")
         visit_powershell(visitor, code, command)
     elif name != "file" or (rest and rest[0].text == "-"):

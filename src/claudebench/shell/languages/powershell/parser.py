@@ -88,6 +88,7 @@ class _Parser(ExpressionParser):
     # -- statements
 
     def script(self, closer: str) -> ScriptBlock:
+        """Parse an optional `param(...)` block and the statements up to `closer`, which is not consumed."""
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise PowerShellSyntaxError
@@ -144,6 +145,7 @@ class _Parser(ExpressionParser):
         return handle(self)
 
     def if_statement(self) -> Statement:
+        """Parse what follows `if`: the conditions and blocks of all its branches."""
         conditions = [*self.condition()]
         bodies = [self.block()]
         while self.accept_keyword("elseif"):
@@ -158,6 +160,7 @@ class _Parser(ExpressionParser):
         return Compound(self.condition(), (self.block(),))
 
     def foreach(self) -> Statement:
+        """Parse `($name in values) {...}` after `foreach`."""
         self.expect("(")
         self.skip(SPACE)
         variable = self.take(VARIABLE)
@@ -195,6 +198,7 @@ class _Parser(ExpressionParser):
             bodies.append(self.block())
 
     def try_statement(self) -> Statement:
+        """Parse what follows `try`. The exception types of `catch` clauses are skipped."""
         body = self.block()
         handlers = []
         while self.accept_keyword("catch"):

@@ -245,6 +245,7 @@ class PowerShellVisitor:
                 scope.stdin = Stdin("\n".join(value.items) + "\n" if known else None, scope.upstream, unknown=not known)
             value = self.command(element, value.element) if isinstance(element, Command) else self.evaluate(element)
         scope.upstream, scope.stdin = before
+        # Remember which recorded commands produced the output.
         if value.source == EMPTY_RANGE and len(commands) > start:
             value = value._replace(source=(start, len(commands)))
         return value
