@@ -126,6 +126,7 @@ async def run_load(options: argparse.Namespace) -> dict[str, Any]:
     stats = LoadStats(options.workspace, options.seconds, min(WARMUP_MAX_S, options.seconds * WARMUP_SHARE))
     stats.list_params = json.loads(options.params)
     encoder = RequestEncoder(urlsplit(options.url).netloc)
+    # Garbage collection pauses in this process would be measured as the server's latency.
     gc.disable()
     started_ns = process_time_ns()
     error = ""

@@ -88,6 +88,7 @@ class BenchmarkRow:
 
 
 def _meets(measurements: Measurements, limits: Measurements) -> bool:
+    """Return whether every limited value was measured, and is at least as good as its limit."""
     for name, limit in limits.items():
         if name not in measurements:
             return False
@@ -193,6 +194,7 @@ class BenchmarkRound:
     folder: Path  # temporary, for the servers' data
 
     async def run(self) -> None:
+        """Measure the selected rows once: first those that share a server under load, then the start times."""
         if {STORE_LIMIT, *LOAD_ROWS, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY} & set(self.bench.rows):
             async with serve(self.folder / "loaded", "--limits", "off") as server:
                 await self._measure_loaded(server)

@@ -172,7 +172,7 @@ class ScenarioSession:
     def call(
         self, decoder: msgspec.json.Decoder[_RpcReply[T]], workspace: str, method: str, /, **params: Any
     ) -> Scenario[T]:
-        """Send a command and return its result.
+        """Send a command with the parameters `params`, and return its result.
 
         Raises:
             WrongAnswer: the reply is an error, belongs to another request, or has another form.

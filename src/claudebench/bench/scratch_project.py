@@ -28,6 +28,7 @@ class ScratchProject:
     """
 
     def __init__(self, folder: Path, check: str, files: Mapping[str, str], script: Mapping[str, object]) -> None:
+        """Create a git repository with `files` in its first commit, and save `script` for the scripted agent."""
         self.folder = folder
         self.check = check
         self.top = folder / "shop"  # the root of the repository

@@ -65,6 +65,7 @@ class StorePipeline:
     """
 
     def __init__(self, path: str | Path, password: str = "") -> None:
+        """Connect to the store's Unix socket, log in, and load the Lua scripts that seeding calls."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.settimeout(REPLY_TIMEOUT_S)
         self._socket.connect(str(path))

@@ -98,7 +98,10 @@ class Contenders:
             await self._send_hook("SessionEnd", session, reason="other")
 
     async def _send_hook(self, event: str, session: str, **fields: object) -> None:
-        """Send a hook event to a random server. Like a real agent, continue if it does not reply."""
+        """Send a hook event to a random server. Like a real agent, continue if it does not reply.
+
+        `fields` are further fields of the hook's JSON input.
+        """
         body = json.dumps({"hook_event_name": event, "session_id": session, "cwd": "/srv/drill", **fields})
         server = self.fleet.chance.choice(self.fleet.servers).process
         with suppress(OSError, EOFError, TimeoutError):

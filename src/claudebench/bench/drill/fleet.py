@@ -203,7 +203,7 @@ class DrillFleet:
         return DrillProcess(name, process, (to_store, from_peers))
 
     async def call(self, method: str, /, *, idempotency_key: str | None = None, **params: Any) -> Any:
-        """Run a command on any server that replies. With the same key, a change is applied once.
+        """Run a command with `params` on any server that replies. With the same key, a change is applied once.
 
         Raises:
             ClaudeBenchError: the command was refused.

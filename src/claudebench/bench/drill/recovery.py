@@ -75,7 +75,10 @@ class RecoveryRow:
 
 
 def measure(log: DrillLog, fault: InjectedFault) -> Recovery:
-    """Measure the recovery from one fault."""
+    """Measure the recovery from one fault.
+
+    A task that the fault disturbed counts as lost unless it was then completed exactly once.
+    """
     disturbed = 0
     lost = 0
     reassigned_s = []

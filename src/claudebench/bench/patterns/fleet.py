@@ -86,6 +86,7 @@ class PatternFleet:
         async with self.servers[0].client() as client:
 
             async def are_running() -> bool:
+                """Return whether every component's strategy is running on all servers."""
                 for view in (await client.call("pattern.get"))["components"]:
                     if view["component"] == "scheduler" and view["strategy"] == "distributed":
                         continue  # this strategy runs nothing on the servers
@@ -98,7 +99,10 @@ class PatternFleet:
 
     @asynccontextmanager
     async def start_load(self, role: str, **options: Any) -> AsyncIterator[LoadProcess]:
-        """Run agents or workers; see `load`. They are killed at the end of the block, if they still run."""
+        """Run agents or workers; see `load`. They are killed at the end of the block, if they still run.
+
+        `options` are the load's settings, such as `seconds`, `rate` or `workers`. Its process receives them as JSON.
+        """
         result_file = self.folder / f"{role}-{monotonic_ns()}.json"
         arguments = json.dumps({"urls": [server.url for server in self.servers], "result": str(result_file), **options})
         process = await asyncio.create_subprocess_exec(

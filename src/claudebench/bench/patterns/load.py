@@ -81,7 +81,7 @@ class RpcConnection(AsyncConnection):
         super().data_received(data)
 
     async def call(self, method: str, caller: str, **params: Any) -> Any:
-        """Run a command and return its result.
+        """Run a command with the parameters `params` as the session `caller`, and return its result.
 
         Raises:
             ClaudeBenchError: the command failed.
@@ -113,6 +113,8 @@ class Clients:
         """Run a command on one of the servers, which `number` selects. Raises the errors of `RpcConnection.call`.
 
         A server whose connection fails is not used again, unless it is the last one.
+
+        `caller` is the session id, and `params` are the command's parameters.
         """
         url = self._urls[number % len(self._urls)]
         try:
@@ -178,6 +180,7 @@ class Agents:
         await self.clients.call(number, "task.wait", agent, id=task, timeoutMs=60_000)
 
     async def call_tool(self, number: int) -> None:
+        """Ask the guard about a harmless shell command, as an agent would, and record the call's start and end."""
         command = SAFE_COMMANDS[number % len(SAFE_COMMANDS)].replace("%d", str(number))
         session = f"agent-{number % AGENTS}"
         began_ns = monotonic_ns()

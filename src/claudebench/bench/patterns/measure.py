@@ -175,7 +175,10 @@ async def measure_pattern(pattern: Pattern, servers: int, plan: LoadPlan, folder
 
 
 async def _run_load(fleet: PatternFleet, steady_s: int, failure_s: int, **options: Any) -> LoadResult:
-    """Run agents and workers. With `failure_s`, kill a server after `steady_s` and continue for that time."""
+    """Run agents and workers. With `failure_s`, kill a server after `steady_s` and continue for that time.
+
+    `options` are the settings of the agents' load, such as `rate` or `callers`.
+    """
     seconds = steady_s + failure_s
     async with fleet.start_load("workers", workers=WORKERS) as workers:
         await fleet.wait_until_switched()
@@ -254,6 +257,7 @@ def _describe_components(result: LoadResult, cost: FleetCost, seconds: int) -> d
     """Return the figures of each component. All of them show the whole fleet's `cost`."""
 
     def describe(operations: list[Operation], **figures: Any) -> StrategyFigures:
+        """Summarise the operations' latency, rate and recovery. `figures` are further `StrategyFigures` fields."""
         if result.was_disturbed:
             ended_s = [(ended_ns - result.began_ns) / 1e9 for *_, ended_ns in operations]
             killed_s = (result.steady_until_ns - result.began_ns) / 1e9

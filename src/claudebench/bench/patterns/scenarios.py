@@ -20,7 +20,10 @@ CALLS_PER_WORKSPACE = 15_000  # below its limits for votes and batches
 
 
 def _call(session: ScenarioSession, workspace: str, method: str, expected: Fields, /, **params: Any) -> Scenario[Any]:
-    """Measure a call whose result must have the `expected` fields. A batch counts as one call for each item."""
+    """Measure a call whose result must have the `expected` fields. A batch counts as one call for each item.
+
+    `params` are the parameters of the command `method`.
+    """
     calls = len(params.get("items", ())) or 1
     started = perf_counter_ns()
     result = yield from session.call(ANY_REPLY, workspace, method, **params)
