@@ -61,7 +61,7 @@ class RawClient:
         self._streams = None
 
     async def call(self, method: str, metadata: dict[str, Any] | None = None, /, **params: Any) -> Any:
-        """Run a command and return its result.
+        """Run a command with the parameters `params`, and return its result.
 
         `metadata` is the metadata of the request, such as `{"idempotencyKey": "first"}`.
 

@@ -120,6 +120,7 @@ class ReplicatedStore(_ProcessGroup):
         offsets = {str(node.port): await _replication(node) for node in self._running}
 
         async def are_in_sync() -> bool:
+            """Return whether every replica is connected and has reached its primary's offset in `offsets`."""
             for replica in [await _replication(node) for node in self._running]:
                 if replica["role"] == "slave" and (
                     replica["master_link_status"] != "up"
@@ -248,7 +249,7 @@ class ClusterStore(ReplicatedStore):
 
     @asynccontextmanager
     async def moving(self, workspace: str) -> AsyncIterator[None]:
-        """Like `move`, but only one key has moved during the block."""
+        """Move a workspace's Cluster slot to another primary: one key before the block, and the rest after it."""
         source = await self.primary(workspace)
         slot = await source.command("CLUSTER", "KEYSLOT", workspace)
         others = [
@@ -259,6 +260,7 @@ class ClusterStore(ReplicatedStore):
         target_id = await target.command("CLUSTER", "MYID")
 
         async def migrate(count: int) -> bool:
+            """Move up to `count` of the slot's keys to the target, and return whether there were any."""
             if keys := await source.command("CLUSTER", "GETKEYSINSLOT", slot, count):
                 await source.command(
                     "MIGRATE", "127.0.0.1", target.port, "", 0, 9000, "AUTH", self.password, "KEYS", *keys

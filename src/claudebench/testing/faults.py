@@ -156,6 +156,7 @@ class Link:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Stop listening, drop all connections, and release the tasks that wait to forward data."""
         self._server.close()
         for writer in self._writers:
             writer.transport.abort()

@@ -168,6 +168,7 @@ class Server:
         self.port = int(self.url.rpartition(":")[2])
 
     async def _launch(self, arguments: Sequence[str], stderr: int) -> ServerProcess:
+        """Start the server's process through the launcher if that is allowed, or else as an ordinary subprocess."""
         if self.launcher and self.launcher.can_start(self._env) and not self.fresh:
             return await self.launcher.start(arguments, self._env, stderr)
         return await asyncio.create_subprocess_exec(

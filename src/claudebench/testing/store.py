@@ -93,6 +93,7 @@ class LocalProcess(ABC):
         """Write the configuration, and return the command line."""
 
     async def _accepts_connections(self) -> bool:
+        """Return True if the store's port is open. Raise `OSError` if not yet, or `RuntimeError` if it has ended."""
         if not self.is_running:
             raise RuntimeError(f"the store ended: {(self._folder / 'store.log').read_text()[-500:]}")
         _, writer = await asyncio.open_connection("127.0.0.1", self.port)
