@@ -63,7 +63,10 @@ def _default_rules_file() -> Path:
 
 
 def _user_path(find: Callable[[str], Path]) -> Path:
-    """Return a directory of the user. It never depends on the working directory, even if the user has no home."""
+    """Return a directory of the user. It never depends on the working directory, even if the user has no home.
+
+    `find` receives the application's name and returns the platform's directory for it.
+    """
     try:
         return NO_HOME / find("claudebench")  # an absolute path replaces NO_HOME
     except RuntimeError:

@@ -115,6 +115,7 @@ def write(
     """Write a backup of the parts in a folder, which must be on the file system of the target.
 
     The file appears when it is complete, readable by its owner only.
+    `report_progress` receives the bytes done so far and the total bytes, after each part.
 
     Raises:
         SettingsError: the target exists, or was created meanwhile, and `overwrite` is False.
@@ -191,6 +192,8 @@ def read_manifest(source: Path) -> BackupManifest:
 
 def unpack(source: Path, folder: Path, report_progress: Callable[[int, int | None], None]) -> BackupManifest:
     """Extract the parts of a backup into a folder, verify them, and return the manifest.
+
+    `report_progress` receives the bytes done so far and the total bytes, after each part.
 
     Raises:
         InvalidBackup: a part is missing, damaged, too large or not listed in the manifest.

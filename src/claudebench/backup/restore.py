@@ -89,6 +89,7 @@ async def restore(
     """Restore a backup into the data directory, and into the store and database that the settings name.
 
     `trust` also permits a store engine with a known vulnerability in loading data.
+    `report_progress` receives the bytes done so far and the total bytes, after each part.
 
     Raises:
         InvalidBackup: the backup is damaged, or does not fit this version, the store or the database.

@@ -56,6 +56,8 @@ async def create_backup(
 ) -> tuple[BackupManifest, list[str]]:
     """Write a backup to `target`; return its manifest and warnings about missing parts.
 
+    `report_progress` receives the bytes done so far and the total bytes, after each part.
+
     Raises:
         ClaudeBenchError: there is no data, or it cannot be read.
     """

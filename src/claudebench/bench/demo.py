@@ -82,6 +82,7 @@ class Demo:
     """One run of the demo: types the commands, lets the agents finish in order, and shows what happens."""
 
     def __init__(self, project: ScratchProject, url: str, show: Callable[[str], None]) -> None:
+        """Prepare the demo. `show` receives each piece of output and displays it."""
         self._project = project
         self._url = url
         self._show = show

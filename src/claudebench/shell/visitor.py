@@ -46,7 +46,10 @@ SYNTAX_ERROR = "it cannot be parsed"
 
 
 class Grammar(NamedTuple):
-    """The handlers for each kind of statement, each kind of expansion and each known program."""
+    """The handlers for each kind of statement, each kind of expansion and each known program.
+
+    A handler in `statements` or `expansions` receives the visitor and a node of its key's type, and visits it.
+    """
 
     statements: Mapping[type, Callable[[Visitor, Any], object]]
     expansions: Mapping[type, Callable[[Visitor, Any], str]]  # return text with quoted special characters marked

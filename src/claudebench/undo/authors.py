@@ -205,6 +205,7 @@ class ChangeAuthors:
         """Return one call for each agent with the highest rank for a change, and the evidence behind that rank.
 
         If several of an agent's calls can have made the change, the latest one is chosen.
+        `is_history` says that the path is a `.git` directory or is inside one.
         """
         candidates = []
         for call in self.running.values():

@@ -73,7 +73,13 @@ def describe_loss(journal: Journal, call: RunningCall, changes: list[SavedChange
 def _count_lost_lines(
     journal: Journal, call: RunningCall, changes: list[SavedChange], root: bytes, commits: CommittedFiles
 ) -> dict[bytes, int]:
-    """Return the weighted number of uncommitted lines that a call has destroyed in each file of the checkout `root`."""
+    """Return the weighted number of uncommitted lines that a call has destroyed in each file of the checkout `root`.
+
+    A line is lost if the file had it before the call, but neither its committed version nor any changed file has it
+    now. A file counts only if it has lost at least `LOST_SHARE` of its uncommitted lines. Lines of precious files, such
+    as `.env`, weigh more. Erasing the only copy of a precious file, or of a binary file that the call names, counts as
+    a fixed number of lines.
+    """
     suspects, surviving_lines = _find_suspects(journal, changes, root)
     base_commit = history.find_previous_head(journal, changes, root) or b"HEAD"
     discards_whole_checkout = any(os.fsencode(glob.removesuffix("/*")) == root for glob, _ in call.start.discarded)

@@ -119,7 +119,10 @@ class InjectedFault:
 
 @dataclass
 class DrillFleet:
-    """All processes of a drill, whose files are in `folder`. `chance` decides which ones fail."""
+    """All processes of a drill, whose files are in `folder`. `chance` decides which ones fail.
+
+    `create_worker` receives a server's URL, a worker's name and `folder`, and returns the worker's process.
+    """
 
     plan: Plan
     folder: Path
@@ -224,6 +227,8 @@ class DrillFleet:
 
     async def inject(self, fault: Fault, report: Callable[[str], None]) -> None:
         """Make a process fail for the duration of the fault, report which one, and add the fault to `injected`.
+
+        `report` receives a line for the user that names the process and what happens to it.
 
         Raises:
             AssertionError: no suitable process was healthy within five minutes.

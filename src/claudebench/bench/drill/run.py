@@ -82,7 +82,10 @@ class DrillResult:
 
 @dataclass
 class DrillProgress:
-    """The callbacks that receive a drill's progress: messages, and the number of completed tasks."""
+    """The callbacks that receive a drill's progress: messages, and the number of completed tasks.
+
+    `report` receives a line to show to the user. `completed` receives the number of tasks completed so far.
+    """
 
     report: Callable[[str], None] = lambda _: None
     completed: Callable[[int], None] = lambda _: None

@@ -174,6 +174,8 @@ def load_user_rules() -> RuleSet:
 def change_user_rules(change: Callable[[str], str]) -> Path:
     """Replace the text of the user's rules file, and return its path.
 
+    `change` receives the file's current text and returns the new text.
+
     Raises:
         SettingsError: the old or the new text is invalid, or the file cannot be written.
     """
@@ -202,7 +204,10 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _changed_text(path: Path, change: Callable[[str], str]) -> str:
-    """Return a rules file's text with a change applied. Raise `SettingsError` if the old or new text is invalid."""
+    """Return a rules file's text with a change applied. Raise `SettingsError` if the old or new text is invalid.
+
+    `change` receives the file's current text and returns the new text.
+    """
     before = _read(path)
     parse_rule_file(before, str(path))
     after = change(before)

@@ -375,7 +375,10 @@ def _fetch_items(
     limit: float,
     report: Callable[[int, int | None], None],
 ) -> dict[str, Any]:
-    """Fetch pages until enough items are collected. Return the last page with all items."""
+    """Fetch pages until enough items are collected. Return the last page with all items.
+
+    `report` shows progress. It receives the number of items so far, and the total or None if it is unknown.
+    """
     items: list[Any] = []
     query = dict(params)
     if limit == inf:

@@ -77,6 +77,7 @@ class SubscriberService:
 
     `workspaces_to_check` returns the workspaces that may need subscribers. It is called for each round, and must
     return every workspace sooner or later.
+    `resume_switchover` receives a workspace and a component, and finishes a switchover whose coordinator is gone.
     """
 
     subscriptions: Sequence[Subscription]

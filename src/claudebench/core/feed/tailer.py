@@ -93,7 +93,10 @@ class Tailer:
         return check.last or BEGINNING
 
     def recent(self, workspace: str, after: str, limit: int, accepts: Callable[[str], bool]) -> EventPage | None:
-        """Return events after a position from memory; None if the buffer has none or begins too late."""
+        """Return events after a position from memory; None if the buffer has none or begins too late.
+
+        `accepts` receives an event's type and returns whether to include the event.
+        """
         feed = self._feeds.get(workspace)
         if not feed or not feed.ring.floor <= parse_position(after) < feed.ring.last:
             return None

@@ -187,6 +187,7 @@ class Reconciler:
             )
 
     async def _try_to_resume(self, resume: Callable[[str, str], Awaitable[object]]) -> None:
+        """Call `resume` with the workspace and component to finish an abandoned switchover. Log a failure."""
         try:
             await resume(self._workspace, self._component)
         except ClaudeBenchError as error:

@@ -79,7 +79,10 @@ class ActiveWorkspace:
         components: ComponentStore,
         resume_switchover: Callable[[str, str], Awaitable[object]],
     ) -> None:
-        """Run the strategy that the store names, until `task` is cancelled."""
+        """Run the strategy that the store names, until `task` is cancelled.
+
+        `resume_switchover` receives a workspace and a component, and finishes a switchover whose coordinator is gone.
+        """
         self.strategy = self._interim = StoreDecision(dependencies, self.name, self.scope.local)
         reconciler = Reconciler(
             components,

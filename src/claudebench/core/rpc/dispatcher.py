@@ -51,7 +51,10 @@ class Dispatcher:
         security_events: SecurityEventRecorder | None = None,
         mask: Callable[[Any, str], Awaitable[Any]] | None = None,
     ) -> None:
-        """Create a dispatcher; `given_ms` injects time into a test store and returns an empty string in production."""
+        """Create a dispatcher; `given_ms` injects time into a test store and returns an empty string in production.
+
+        `mask` receives a result and the command's name, and returns the result with its secrets hidden.
+        """
         self.registry = registry
         self._security_events = security_events
         self._mask = mask  # for the results of queries that leave the server

@@ -150,6 +150,7 @@ class RespProtocol(StoreSocket):
         running_clock: RunningClock,
         idle: IdleState,
     ) -> None:
+        """Set up the socket's state. `on_error_reply` is called with the text of the store's error replies."""
         super().__init__()
         self._running_clock = running_clock
         self._idle = idle

@@ -387,7 +387,9 @@ class Tracer:
 
         A busy server would need a tenth of its time to record them all, and could keep them only for some seconds.
         """
-        # The bucket is stored as the time at which it is full again. While traces are exported, there is no limit.
+        # Each command has a token bucket: it holds DETAILED_AT_ONCE tokens and gains one every DETAILED_EVERY_NS.
+        # `next_ns` is the time at which it is full again. If that is more than a whole refill away, it is empty.
+        # `on_end` is the exporter's callback. While it is set, traces are exported and there is no limit.
         next_ns = self._next_detailed_ns.get(command, 0)
         if next_ns > perf_counter_ns() + DETAILED_EVERY_NS * DETAILED_AT_ONCE and not self.on_end:
             return False

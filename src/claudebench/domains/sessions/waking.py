@@ -74,6 +74,8 @@ class WakeStore:
 async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, waits: EventWaits) -> WakeState:
     """Wait for a reason to wake a session. The first call after a turn returns as soon as `hook.stop` has arrived."""
     origin = context.origin(request.instance_id or "")
+    # A long poll, made after a session's turn ends. The first call assumes `unknown`: `hook.stop` has not yet recorded
+    # the turn's end. After the answer `waiting`, the caller asks again with `is_waiting`, to wait for the next state.
     known_state = "waiting" if request.is_waiting else "unknown"
     latest = WakeState("over", reason="")
     next_read_s = 0.0
@@ -88,7 +90,8 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
             next_read_s = monotonic() + store.connection.idle.pause_s
         return latest
 
-    # Wait until the state differs from the one that the caller already knows.
+    # Wait until the state differs from the one that the caller already knows. Check it whenever a file lease is
+    # released, and every CHECK_EVERY_S.
     awaited = AwaitedState(
         subject="",
         types=RELEASES,

@@ -188,6 +188,7 @@ class Schedulers:
 
     The default strategy, `distributed`, needs no scheduler. The sweep visits all workspaces with instances anyway, and
     reports the ones that use another strategy.
+    `resume_switchover` receives a workspace and a component, and finishes a switchover whose coordinator is gone.
     """
 
     reservations: Reservations
@@ -230,6 +231,7 @@ class Schedulers:
         ).run()
 
     def _make(self, strategy: Callable[[Reservations, str], Strategy], workspace: str, _epoch: int) -> Strategy:
+        """Create a workspace's strategy by calling `strategy` with the reservations and the workspace's name."""
         return strategy(self.reservations, workspace)
 
     def _remove(self, workspace: str, task: asyncio.Task[None]) -> None:

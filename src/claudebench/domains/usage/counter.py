@@ -79,6 +79,7 @@ class UsageCounter:
     def __init__(
         self, dispatch: Callable[[str, bytes, Caller], Awaitable[object]], timeouts: Timeouts = DEFAULT_TIMEOUTS
     ) -> None:
+        """Create the counter. `dispatch` runs a command, given its name, its JSON parameters and the caller."""
         self._dispatch = dispatch
         self._wait_s = timeouts.usage_count_s
         self._sessions: dict[str, CountedSession] = {}  # the most recent one last
