@@ -27,13 +27,12 @@ def bash(line: object) -> ToolCall:
     return ToolCall("Bash", {"command": line})
 
 
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.soak)])
-def test_explain_and_decide_agree(guard: Guard, step: int) -> None:
+def test_explain_and_decide_agree(guard: Guard) -> None:
     """`explain` returns the same decision as `decide` for the lines of the corpus, and a reason for each rule."""
-    explanations = [guard.explain(bash(line)) for line in LINES[::step]]
+    explanations = [guard.explain(bash(line)) for line in LINES]
     checked = [text for explanation in explanations for text in explanation.checked_texts]
 
-    assert [each.decision for each in explanations] == [guard.decide(bash(line)) for line in LINES[::step]]
+    assert [each.decision for each in explanations] == [guard.decide(bash(line)) for line in LINES]
     assert [text.text for text in checked if not all(map(text.describe, text.hits))] == []
 
 

@@ -19,6 +19,7 @@ from claudebench.guard.facts.argv import arguments_of
 from claudebench.guard.facts.hosts import hosts_in
 from claudebench.guard.facts.tools import is_change, kind_of, paths_of, words_in_tool_name
 from claudebench.guard.paths.globs import globs_of
+from claudebench.guard.rules.rule_set import NUSHELL_RULE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -77,6 +78,8 @@ SQL_DESCRIPTIONS: dict[SqlEffect, str] = {
 
 def describe_command_match(script: ShellScript, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches a command, such as `npx runs "prisma migrate reset"`."""
+    if hit.rule is NUSHELL_RULE:
+        return "runs Nushell code"
     command = hit.command
     if not command:
         return ""
