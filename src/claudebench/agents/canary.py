@@ -106,7 +106,7 @@ def _write_home(home: Path, session: CanarySession, url: str) -> None:
     hidden_url = f"{url}/w/{CHECK_WORKSPACE}"
 
     def add_url_option(agent_option: re.Match[str]) -> str:
-        separator = agent_option[1]
+        separator = agent_option[1]  # a space in a command line, or `", "` in a list
         return separator.join((agent_option[0], "--url", hidden_url))
 
     settings = {

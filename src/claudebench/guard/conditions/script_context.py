@@ -187,7 +187,7 @@ class ScriptContext:
 
     @_cached_per_command
     def _find_sources(self, command: ShellCommand) -> list[ShellCommand]:
-        """Return the command's direct sources, plus the writers of the files that it names and their sources."""
+        """Return the commands whose output this command receives, directly or through a file that it names."""
         sources = list(direct_sources(command, self.script))
         for writer in _writers_of_inputs(command, self):
             sources += [writer, *direct_sources(writer, self.script)]

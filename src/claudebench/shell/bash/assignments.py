@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from claudebench.shell.bash.alternatives import each_alternative
-from claudebench.shell.bash.expansions import expand_twice
+from claudebench.shell.bash.expansions import expand_checking_substitutions
 from claudebench.shell.bash.nested_shells import follow_written_script, visit_nested_script, word_values
 from claudebench.shell.bash.stdout import printf_output
 from claudebench.shell.bash.words import expand_unsplit, expand_word
@@ -81,7 +81,7 @@ def _assign_element(visitor: Visitor, node: ShellAssignment) -> list[tuple[str, 
     """Evaluate `a[0]=x`, or `a=x` for an array. Unless index and value are plain, the array is then unknown."""
     name = node.name
     current = visitor.scope.variables.get(name, array_value(()))
-    expand_twice(visitor, node.value.parts)
+    expand_checking_substitutions(visitor, node.value.parts)
     _store(visitor, name, ExpandedWord(UNKNOWN, sure=False), ())
     plain = _PLAIN_ELEMENT.fullmatch(node.value.literal or "") if node.operator == "[" else None
     if plain and current.items is not None:

@@ -92,13 +92,14 @@ def _expand_prefixed(visitor: Visitor, node: ParameterExpansion) -> str:
 def _expand_operand(visitor: Visitor, node: ParameterExpansion) -> str:
     """Expand the text after the operator in `${...}`."""
     is_arithmetic = node.operator in (":", "[")  # an offset or a subscript
+    # Inside double quotes, single quotes protect nothing: `"${x:-'$(rm a)'}"` runs `rm`.
     is_quoted_word = node.is_quoted and node.operator[-1:] in ("-", "=", "+", "?")
     if is_arithmetic or is_quoted_word:
-        return expand_twice(visitor, node.operand)
+        return expand_checking_substitutions(visitor, node.operand)
     return visitor.expand_parts(node.operand)
 
 
-def expand_twice(visitor: Visitor, parts: list[WordPart]) -> str:
+def expand_checking_substitutions(visitor: Visitor, parts: list[WordPart]) -> str:
     """Expand text that bash evaluates a second time, such as arithmetic or a subscript.
 
     There, even a quoted `'$(rm x)'` runs. So a substitution that remains in the result makes the line uncertain.
@@ -178,7 +179,7 @@ def _with_default(visitor: Visitor, node: ParameterExpansion) -> str:
 
 def expand_arithmetic(visitor: Visitor, node: ArithmeticExpansion) -> str:
     """Visit the substitutions in `$((...))`. The result is not calculated."""
-    expand_twice(visitor, node.parts)
+    expand_checking_substitutions(visitor, node.parts)
     visitor.sure = False
     return UNKNOWN_NONEMPTY
 
