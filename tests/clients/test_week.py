@@ -53,7 +53,7 @@ def _fail(self, background):
     (self.data_dir.path / "engine.json").write_text('{"name": "valkey", "version": [99, 0, 0]}')
     (revision,) = sqlite3.connect(self.data_dir.path / "record.db").execute("SELECT * FROM record_version").fetchone()
     raise RuntimeError(f"a fault after migration {revision}")
-App._run = _fail
+App._start_background_tasks = _fail
 """,
 }
 
