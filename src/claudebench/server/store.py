@@ -137,11 +137,13 @@ class ServerStore:
         slot_files = {folder / f"{name}.{slot}" for slot in range(self._settings.processes)}
         leftover_files = set(folder.glob(f"{name}.*")) - slot_files
         is_only_writer = is_embedded and self._settings.processes == 1 and not leftover_files
+        # A power loss can cost an unsynced embedded store its last writes, so the file must reach the disk first.
         file = WitnessFile(path, must_sync=is_embedded and not is_synced, is_store_synced=is_synced)
         closing.callback(file.close)
         self.halts_file = None
         if file.path and not self._child:  # no path: the witness keeps its entries only in memory
             self.halts_file = file.path.with_name(f"halts{suffix}.json")
+        # The only writer's file has all issued task numbers. Other witnesses skip ahead after a loss, to reuse none.
         witness = Witness(self.connection, file, servers.name, lambda: servers.processes, is_embedded=is_only_writer)
         closing.push_async_callback(witness.stop)
         await witness.start()

@@ -80,7 +80,10 @@ def with_global_client(function: Callback) -> Callback:
 
 
 def _pass_client(function: Callback, *names: str, may_create: bool = False) -> Callback:
-    """Wrap a command so that it receives a connected client in place of the options in `names`."""
+    """Wrap a command so that it receives a connected client in place of the options in `names`.
+
+    With `may_create`, the command accepts a workspace that does not exist yet.
+    """
 
     @wraps(function)
     def run(**values: Any) -> Any:

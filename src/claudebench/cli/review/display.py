@@ -125,7 +125,10 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
 
 
 def _describe_change(item: ReviewItem) -> Iterator[Line]:
-    """Yield the full view of a task: its title, warnings, summary, check output and diff."""
+    """Yield the full view of a task: its title, warnings, summary, check output and diff.
+
+    Each line's kind only selects its colour, so prose borrows the kinds of diff lines, such as `same` and `hunk`.
+    """
     change = item.change or CodeChange()
     yield "title", f"\n{_title(item)}"
     for warning in change.warnings:

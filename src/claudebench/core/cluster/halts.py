@@ -199,7 +199,10 @@ class Halts:
         return self._denials[instance]
 
     async def note_call(self, workspace: str, member: str, task: int, *, is_denied: bool) -> None:
-        """Store whether a halt denied the latest tool call of a task's agent. `was_denied` reads the result."""
+        """Store whether a halt or a budget denied the latest tool call of a task's agent.
+
+        A denied agent may exit as if it had finished, so its worker checks `was_denied` afterwards.
+        """
         run = (workspace, member, task)
         step = "denied" if is_denied else "allowed"
         if not is_denied and run not in self._stopped:
@@ -211,7 +214,7 @@ class Halts:
             self._stopped.add(run)
 
     async def was_denied(self, workspace: str, member: str, task: int, within_ms: int) -> bool:
-        """Return whether a halt denied the last tool call of the agent of a task, not longer than `within_ms` ago."""
+        """Return whether a halt or a budget denied the last tool call of a task's agent, within `within_ms`."""
         now_ms, denied_ms = await self.connection.run(HALTED_TASK, workspace, self.given_ms(), "read", task, member)
         return bool(now_ms - denied_ms <= within_ms)
 

@@ -47,7 +47,10 @@ def _visit_after_failure(visitor: Visitor, member: Statement) -> None:
 
 
 def _record_conditional_changes(visitor: Visitor, before: dict[str, VariableValue]) -> None:
-    """Remember the previous values of variables set after `&&`. They still apply if the list stops early."""
+    """Remember the previous values of variables set after `&&`. They still apply if the list stops early.
+
+    After `v=a; test -f x && v=b`, for example, `v` can be `a` or `b`.
+    """
     changed = {name for name, value in visitor.scope.variables.items() if before.get(name) != value}
     for name in changed:
         earlier = visitor.conditional_changes.get(name)
