@@ -313,7 +313,7 @@ class App:
         )
 
     def _add_dependent_services(self, store: ServerStore, apps: LoadedApps, closing: AsyncExitStack) -> None:
-        """Create the services that need those of all domains: metrics, subscribers, the dispatcher and maintenance."""
+        """Create the services that depend on all domains: metrics, subscribers, the dispatcher and maintenance."""
         services = self.services
         self.backlog = BacklogMonitor(
             services[TaskStore],

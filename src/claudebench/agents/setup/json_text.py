@@ -57,7 +57,7 @@ def _blank_unless_string(match: re.Match[str]) -> str:
 
 
 def update(text: str, new: Any) -> str:
-    """Return `text` edited so that it decodes to `new`. An empty text or a single short line is formatted anew.
+    """Return `text` edited so that it decodes to `new`. An empty text or a single short line is reformatted.
 
     Raises:
         ValueError: the text is not JSON, apart from comments and trailing commas.

@@ -216,7 +216,7 @@ class LockQueues:
                 await context.wait(turn, end_s - monotonic())
             yield turn.done() and not context.is_closed
         finally:
-            # Restart the timer that gives up the instance's place, and wake whoever is first in line now.
+            # Restart the timer that gives up the instance's place, and wake the first waiter.
             place.calls.remove(turn)
             if place.end:
                 place.end.cancel()

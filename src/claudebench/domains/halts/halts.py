@@ -150,7 +150,7 @@ async def _find_scope(name: str, context: Context, workspaces: Workspaces) -> tu
 
 
 def _describe(halts: Halts, context: Context) -> list[HaltInfo]:
-    """Return the halts in force, except those of workspaces that the caller may not use."""
+    """Return the active halts, leaving out workspaces that the caller may not use."""
     return [
         HaltInfo(
             active_halt.workspace,

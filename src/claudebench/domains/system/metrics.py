@@ -171,7 +171,7 @@ class MetricsCollector:
     async def poll_store(self) -> None:
         """Read each primary's INFO, and update the server's idle state and the memory and durability fields.
 
-        The memory figures are those of the fullest primary. A warning is logged when memory becomes low or normal.
+        The memory figures come from the fullest primary. A warning is logged when memory becomes low or normal.
 
         Raises:
             ClaudeBenchError: the store does not answer.
