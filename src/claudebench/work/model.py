@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Literal, NamedTuple, TypedDict
 
 import msgspec
@@ -11,8 +12,8 @@ from claudebench.worker.job import to_utf8
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
 
-# Limits in bytes of JSON. Together they must fit into a task's metadata, which can have 65,536.
-DIFF_BYTES_MAX = 24_000
+# Limits in bytes of JSON for what the server stores about a change.
+DIFF_BYTES_MAX = 200_000
 CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
 FILES_BYTES_MAX = 12_000
@@ -21,10 +22,18 @@ FILES_BYTES_MAX = 12_000
 class Feedback(TypedDict, total=False):
     """The reason why a change came back to its agent. Programs receive it as part of the task's JSON."""
 
-    kind: Literal["conflict", "check failed"]
+    kind: Literal["conflict", "check failed", "push refused"]
     text: str  # instructions for the agent
     files: list[str]  # the files with conflicts
     output: str  # the end of the check output
+
+
+class RoundPhase(StrEnum):
+    """The next step for the work in a worktree."""
+
+    WRITE = "write"  # an agent does the task, or revises it after a rejection
+    REPAIR = "repair"  # an agent fixes a conflict or a failed check
+    SUBMIT = "submit"  # the agent has finished, and the merge queue gets the work
 
 
 class RoundState(msgspec.Struct, omit_defaults=True):
@@ -33,25 +42,23 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     Args:
         agent: the name of the program that ran last.
         conversation: the id with which that program's conversation can be resumed.
-        summary: the agent's summary while its change waits to land. None if the agent has to run first.
+        summary: what the agent last wrote about its work.
         request: the task's text and description at the time when the agent finished.
+        rejections: the number of the user's rejections that the agent knew of at that time.
         feedback: why the change came back; empty if it has not.
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
-        is_landing: whether the landing branch was about to move to this worktree's change.
+        revision: the revision that was last submitted from this worktree.
     """
 
+    phase: RoundPhase = RoundPhase.WRITE
     agent: str = ""
     conversation: str = ""
-    summary: str | None = None
+    summary: str = ""
     request: str = ""
+    rejections: int = 0
     feedback: Feedback = {}
     failures: int = 0
-    is_landing: bool = False
-
-    @property
-    def is_ready_to_land(self) -> bool:
-        """Whether the agent has finished, so that an attempt after a crash need not run it again."""
-        return self.summary is not None
+    revision: int = 0
 
 
 class Snapshot(NamedTuple):
@@ -61,13 +68,23 @@ class Snapshot(NamedTuple):
     commit: str
 
 
-class CheckResult(msgspec.Struct, frozen=True):
-    """A run of the check. `output` is the end of what it printed."""
+class CheckResult(msgspec.Struct, frozen=True, rename="camel"):
+    """A run of the check.
+
+    Args:
+        output: the end of what it printed.
+        timed_out: whether it was stopped at its time limit.
+        flaky_output: if it passed only at the second try, the end of what the first try printed.
+        batch: the tasks that were checked together, if there were several. Only their combined result was checked.
+    """
 
     state: Literal["passed", "failed", "unchecked"]
     command: str = ""
     seconds: float = 0
     output: str = ""
+    timed_out: bool = False
+    flaky_output: str = ""
+    batch: list[str] = []
 
 
 class FileChange(msgspec.Struct, frozen=True):
@@ -79,17 +96,15 @@ class FileChange(msgspec.Struct, frozen=True):
 
 
 class CodeChange(msgspec.Struct, rename="camel", kw_only=True):
-    """The latest change of a task, landed or not. It is stored as `metadata.change`.
+    """The content of a change, as review shows it.
 
     Args:
-        commit: its commit on the landing branch; '' if it has not landed.
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
         warnings: sentences about deleted or skipped tests and changed CI files.
         summary: what the agent wrote about its work.
         agent: the name of the program that made it, such as `claude`.
     """
 
-    commit: str = ""
     files: list[FileChange] = []
     file_count: int = 0
     added: int = 0

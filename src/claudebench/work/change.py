@@ -1,0 +1,143 @@
+"""A change is the work of one task. These are its records, which the server stores and the merge queue acts on.
+
+A change has a stable id and numbered revisions. A decision applies to all revisions up to a number, so it stays valid
+for a clone that still has an old landing branch.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+
+from claudebench.work.model import CodeChange
+
+CHANGE_ID_LENGTH = 12
+OUTCOMES_MAX = 100  # in one call of `change.record`
+
+
+class ChangeState(StrEnum):
+    """The state of a change. Entering a state appends the event `change.STATE`."""
+
+    WORKING = "working"  # an agent writes the next revision
+    QUEUED = "queued"  # the revision waits for its check
+    CHECKING = "checking"
+    CONFLICT = "conflict"  # the revision does not apply to the series
+    CHECK_FAILED = "check_failed"  # the check failed with the revision, or the remote refused it
+    LANDED = "landed"  # it is in the series, and waits for review
+    REJECTED = "rejected"  # the user wants another revision
+    EVICTED = "evicted"  # it no longer applied or passed, so its task was reopened
+    PROBABLY_MERGED = "probably_merged"  # the target has nearly all its lines; the user decides
+    SET_ASIDE = "set_aside"  # someone removed it from the series, or it has no task to return to; the user decides
+    DROPPED = "dropped"
+    MERGED = "merged"
+
+
+class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True):
+    """A change as the server stores it. A revision number of 0 means none.
+
+    Args:
+        task_id: '' for a commit that belongs to no task of this server.
+        series: the name of the series that the change is in, or is meant for.
+        revision: the latest revision.
+        landed_revision: the latest revision that has entered the series.
+        merged_revision: the latest revision that the target has. `merged_into` is a target commit that has it.
+        rejected_revision: this revision and earlier ones can only be merged together with a later one.
+        removed_revision: this revision and earlier ones must leave the series, for any reason.
+        dropped_revision: the latest revision that the user has dropped.
+        rejections: how often the user has rejected or dropped the change. After each time, an agent must run.
+        repairs: the agent runs that conflicts and failed checks have cost since the user last decided.
+        commits: its commits when it was last seen in the series, oldest first.
+        depends_on: the tasks whose changes it builds on.
+        reason: why it is in this state, such as the user's reason for a rejection.
+        details: its files, check and summary. The diff is empty unless it was requested.
+    """
+
+    id: str
+    task_id: str = ""
+    series: str = ""
+    title: str = ""
+    state: ChangeState = ChangeState.WORKING
+    revision: int = 0
+    landed_revision: int = 0
+    merged_revision: int = 0
+    merged_into: str = ""
+    rejected_revision: int = 0
+    removed_revision: int = 0
+    dropped_revision: int = 0
+    rejections: int = 0
+    repairs: int = 0
+    commits: list[str] = []
+    depends_on: list[str] = []
+    reason: str = ""
+    details: CodeChange | None = None
+    updated_at: str = ""
+
+    @property
+    def is_in_series(self) -> bool:
+        """Whether the series should have a revision of this change."""
+        return self.landed_revision > max(self.removed_revision, self.merged_revision)
+
+    @property
+    def awaits_revision(self) -> bool:
+        """Whether the user has rejected the change, and no later revision has landed."""
+        return self.rejected_revision > 0 and self.rejected_revision >= self.landed_revision
+
+    @property
+    def saved_branch(self) -> str:
+        """The branch that keeps the change after it has left the series; '' if it has not."""
+        has_left = self.merged_revision < self.landed_revision <= self.removed_revision
+        return saved_branch_name(self.task_id, self.id, self.landed_revision) if has_left else ""
+
+    def accepts(self, revision: int) -> bool:
+        """Return whether no decision keeps a revision from landing or from being merged."""
+        return revision > max(self.rejected_revision, self.removed_revision)
+
+
+class ChangeOutcome(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
+    """What a rebuild has done to a change, or has found in git.
+
+    Args:
+        task_id: the task that the change's commits name, if any.
+        state: `landed`, `merged`, `evicted`, `probably_merged` or `set_aside`.
+        details: replaces the stored details and diff, if it is set.
+    """
+
+    id: str
+    task_id: str = ""
+    title: str = ""
+    state: ChangeState
+    revision: int
+    commits: list[str] = []
+    merged_into: str = ""
+    reason: str = ""
+    details: CodeChange | None = None
+
+
+class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True):
+    """A series as the server stores it.
+
+    Args:
+        term: the fencing token of the latest rebuild.
+        bases: the latest target commits that it was built on. They show where it starts after the target is rewritten.
+        passed: a digest of the latest published tree and of the commands that it has passed.
+    """
+
+    name: str
+    term: int = 0
+    bases: list[str] = []
+    passed: str = ""
+
+
+def change_id_of(task_id: str, created_at: str) -> str:
+    """Return the id of a task's change. The creation time separates the tasks of different servers."""
+    created_ms = round(datetime.fromisoformat(created_at).timestamp() * 1000)
+    # SHA-1 is the only hash that the store's scripts have.
+    return hashlib.sha1(f"{task_id} {created_ms}".encode(), usedforsecurity=False).hexdigest()[:CHANGE_ID_LENGTH]
+
+
+def saved_branch_name(task_id: str, change_id: str, revision: int) -> str:
+    """Return the branch for a revision that leaves the series, such as `claudebench/t-4-9f2c41.1`."""
+    return f"claudebench/{task_id or 'commit'}-{change_id[:6]}.{revision}"
