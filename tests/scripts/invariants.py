@@ -57,6 +57,11 @@ NO_INDEX = {
     "workplace",
     "recent",
     "questions",
+    "dependents",
+    "open_changes",
+    "closed_changes",
+    "queued_changes",
+    "series_age",
 }
 DEAD_LETTERS_MAX = 10_000
 WEBHOOKS_MAX = 16
@@ -65,7 +70,7 @@ HASHES = {
     "sigs", "kinds", "role", "evmeta", "groups", "group", "gaps", "dead_events", "dead_events_meta", "retrying",
     "webhook", "webhooks_meta", "component", "places", "lookup", "work", "schedule", "session",
     "writers", "loss", "locks", "batch", "partition", "gossip", "gossip_lost", "vote", "voters", "state", "agents",
-    "sessions", "subagents", "question", "asked", "answers", "remembered",
+    "sessions", "subagents", "question", "asked", "answers", "remembered", "change_details", "changes_meta", "series",
 }  # fmt: skip
 _READ = """
 local out = {}
@@ -109,6 +114,7 @@ class Snapshot:
     keys: set[str] = field(default_factory=set)
     deps: dict[int, list[int]] = field(default_factory=dict)
     done: set[int] = field(default_factory=set)
+    changes: dict[str, dict[str, Any]] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
     since: str = ""  # up to here the events are those of a former version
 
@@ -174,10 +180,11 @@ def problems_now(found: Snapshot, once_completed: set[str]) -> list[str]:
         *_events(found),
         *_path_leases(found),
         *_questions(found),
+        *_changes(found),
     ]
 
 
-def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:
+def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:  # noqa: C901 - a case for each key
     name, _, rest = tail.partition(":")
     match name, type_:
         case "task", "hash":
@@ -185,6 +192,8 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:
             found.tasks[int(rest)] = msgspec.msgpack.decode(fields["row"], type=TaskState)
             found.stored[int(rest)] = StoredTask(*(fields.get(name) for name in StoredTask._fields))  # type: ignore[arg-type]
             found.deps[int(rest)] = [int(n) for n in fields.get("deps", b"").split()]
+        case "change_records", "hash":
+            found.changes = {id_: msgspec.msgpack.decode(packed) for id_, packed in _pairs(content).items()}
         case "idem", "hash":
             found.keys = set(_pairs(content))
         case _, "string" if name in {"done", "ls", "sent", "stalled"} or name.startswith("meta"):
@@ -295,6 +304,9 @@ def _indexes(found: Snapshot) -> Iterator[str]:
         for place, score in (*_expected_indexes(n, row, rank), *_option_indexes(n, row)):
             wanted[place][str(n)] = score
     kept = {key: index for key, index in found.indexes.items() if key.partition(":")[0] not in NO_INDEX}
+    unmerged = {str(found.changes[id_].get("n")) for id_ in found.indexes.get("open_changes", {})}
+    for spared in unmerged - kept.get("finished", {}).keys():  # by retention
+        wanted["finished"].pop(spared, None)
     for key in sorted({*wanted, *kept}):
         if wanted.get(key, {}) != kept.get(key, {}):
             yield f"{key} holds {kept.get(key, {})}, the rows say {wanted.get(key, {})}"
@@ -530,3 +542,27 @@ def _questions(found: Snapshot) -> Iterator[str]:
     covering = {id_ for key, ids in found.hashes.items() if key.startswith("answers:") for id_ in ids.values()}
     if covering != (remembered := set(found.hashes.get("remembered", {}))):
         yield f"the answers {covering} cover calls, {remembered} are remembered"
+
+
+def _changes(found: Snapshot) -> Iterator[str]:
+    """Check that each change is in the lists of its state, and that nothing outlives its change, series or task."""
+    wanted = defaultdict(set)
+    for id_, change in found.changes.items():
+        if change["state"] in {"merged", "dropped"} and not change.get("is_unaccepted"):
+            wanted["closed_changes"].add(id_)
+        else:
+            wanted["open_changes"].add(id_)
+            wanted[f"open_changes:{change['series']}"].add(id_)
+        if change["state"] in {"queued", "checking"}:
+            wanted["queued_changes"].add(id_)
+    listed = {key: set(index) for key, index in found.indexes.items() if key.partition(":")[0].endswith("_changes")}
+    if listed != wanted:
+        yield f"the lists of changes are {listed}, the records say {wanted}"
+    if found.hashes.get("series", {}).keys() != found.indexes.get("series_age", {}).keys():
+        yield "the series and their ages are not the same"
+    for key in (*found.hashes, *found.indexes):
+        name, _, owner = key.partition(":")
+        if name == "change_details" and owner not in found.changes:
+            yield f"{key} has no change"
+        if name == "dependents" and int(owner) not in found.tasks:
+            yield f"{key} has no task"

@@ -77,6 +77,7 @@ DOMAINS: tuple[Domain, ...] = tuple(
     import_module(f"claudebench.domains.{name}.domain").DOMAIN
     for name in (
         "tasks",
+        "changes",
         "instances",
         "undo",
         "sessions",

@@ -9,13 +9,20 @@ from __future__ import annotations
 import hashlib
 from datetime import datetime
 from enum import StrEnum
+from typing import Annotated
 
 import msgspec
+from msgspec import Meta
 
 from claudebench.work.model import CodeChange
 
 CHANGE_ID_LENGTH = 12
 OUTCOMES_MAX = 100  # in one call of `change.record`
+REVISION_MAX = 1_000_000_000
+
+ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
+RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
+CommitId = Annotated[str, Meta(max_length=64)]
 
 
 class ChangeState(StrEnum):
@@ -99,19 +106,21 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True):
 class ChangeOutcome(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """What a rebuild has done to a change, or has found in git.
 
+    The server shortens a long title, reason, diff or list of commits, so that no commit can stop a rebuild.
+
     Args:
         task_id: the task that the change's commits name, if any.
         state: `landed`, `merged`, `evicted`, `probably_merged` or `set_aside`.
         details: replaces the stored details and diff, if it is set.
     """
 
-    id: str
+    id: ChangeId
     task_id: str = ""
     title: str = ""
     state: ChangeState
-    revision: int
-    commits: list[str] = []
-    merged_into: str = ""
+    revision: RevisionNumber
+    commits: list[CommitId] = []
+    merged_into: CommitId = ""
     reason: str = ""
     details: CodeChange | None = None
 
@@ -121,7 +130,8 @@ class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True):
 
     Args:
         term: the fencing token of the latest rebuild.
-        bases: the latest target commits that it was built on. They show where it starts after the target is rewritten.
+        bases: the last 20 target commits that it was built on, newest first. They show where it starts after the
+            target is rewritten.
         passed: a digest of the latest published tree and of the commands that it has passed.
     """
 

@@ -11,22 +11,23 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangedMember, CircuitInfo, CircuitPage,
-    CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
+    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeOutcome,
+    ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision, ChangedMember, CheckResult, CircuitInfo, CircuitPage,
+    CodeChange, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
     ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult,
-    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace,
-    GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed,
-    ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState,
-    LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
-    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FileChange, FinishedTask, ForgottenFiles,
+    FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision,
+    HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList,
+    LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer,
+    Problems, QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
     ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport,
-    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SessionContext,
-    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
-    SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment,
-    TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview,
-    TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
-    UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult,
-    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SeriesRecord,
+    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
+    StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
+    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
+    TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice,
+    UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList,
+    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
     WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
@@ -189,6 +190,77 @@ class AsyncBudgetCommands(AsyncCommandGroup):
     ) -> BudgetList:
         """Limit the tokens or dollars of each task and of each day. A member limits only their own agents."""
         return await self._run("budget.set", BudgetList, options, task=task, day=day)
+
+
+class AsyncChangeCommands(AsyncCommandGroup):
+    """The commands `change.*`. Right `person`: drop, reject."""
+
+    async def begin_rebuild(self, series: str, **options: Unpack[CallOptions]) -> SeriesRecord:
+        """Give a series a new term. Calls with an earlier term are refused from then on."""
+        return await self._run("change.begin_rebuild", SeriesRecord, options, series=series)
+
+    async def confirm(
+        self, series: str, term: int, revisions: Sequence[ChangeRevision], *, base: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> ChangeConfirmResult:
+        """Check that revisions are still accepted, just before a rebuild moves a branch."""
+        return await self._run(
+            "change.confirm", ChangeConfirmResult, options, series=series, term=term, revisions=revisions, base=base,
+        )
+
+    async def drop(
+        self, id: str, *, landed: ChangeOutcome | None = None, series: str | None = None,
+        instance_id: str | None = None, reason: str | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRecord:
+        """Keep a change from being merged, and cancel its task."""
+        return await self._run(
+            "change.drop", ChangeRecord, options, id=id, landed=landed, series=series, instanceId=instance_id,
+            reason=reason,
+        )
+
+    async def get(self, id: str, *, diff: bool | None = None, **options: Unpack[CallOptions]) -> ChangeRecord:
+        """Return a change with its details."""
+        return await self._run("change.get", ChangeRecord, options, id=id, diff=diff)
+
+    async def list(
+        self, *, series: str | None = None, ids: Sequence[str] | None = None, details: bool | None = None,
+        cursor: str | None = None, **options: Unpack[CallOptions],
+    ) -> ChangePage:
+        """Return a page of the changes that are neither merged nor dropped, oldest first and without diffs."""
+        return await self._run(
+            "change.list", ChangePage, options, series=series, ids=ids, details=details, cursor=cursor,
+        )
+
+    async def record(
+        self, series: str, term: int, outcomes: Sequence[ChangeOutcome], *, passed: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> ChangeRecordResult:
+        """Record the outcomes of a rebuild. An eviction reopens the task, and its unfinished dependents wait again."""
+        return await self._run(
+            "change.record", ChangeRecordResult, options, series=series, term=term, outcomes=outcomes, passed=passed,
+        )
+
+    async def reject(
+        self, id: str, reason: str, *, landed: ChangeOutcome | None = None, series: str | None = None,
+        instance_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRecord:
+        """Request another revision of a change. Its task is reopened, and its unfinished dependents wait again."""
+        return await self._run(
+            "change.reject", ChangeRecord, options, id=id, reason=reason, landed=landed, series=series,
+            instanceId=instance_id,
+        )
+
+    async def update(
+        self, task_id: str, epoch: int, series: str,
+        state: Literal["check_failed", "checking", "conflict", "queued", "working"], *, revision: int | None = None,
+        repairs: int | None = None, depends_on: Sequence[str] | None = None, reason: str | None = None,
+        details: CodeChange | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRecord:
+        """Record the progress of a task's change. Only the task's holder can."""
+        return await self._run(
+            "change.update", ChangeRecord, options, taskId=task_id, epoch=epoch, series=series, state=state,
+            revision=revision, repairs=repairs, dependsOn=depends_on, reason=reason, details=details,
+        )
 
 
 class AsyncCircuitCommands(AsyncCommandGroup):
@@ -1314,6 +1386,11 @@ class AsyncClientCommands:
     def budget(self) -> AsyncBudgetCommands:
         """The commands `budget.*`."""
         return AsyncBudgetCommands(self)
+
+    @property
+    def change(self) -> AsyncChangeCommands:
+        """The commands `change.*`."""
+        return AsyncChangeCommands(self)
 
     @property
     def circuit(self) -> AsyncCircuitCommands:

@@ -7,6 +7,7 @@ Generated from the commands by `python scripts/reference.py`. Do not edit.
 REPEATABLE = frozenset({
     "agent.get_report", "agent.list_halts", "agent.set_report", "approval.list", "approval.list_answered",
     "approval.list_remembered", "audit.tail", "audit.verify", "batch.get", "batch.list", "budget.check", "budget.get",
+    "change.begin_rebuild", "change.confirm", "change.get", "change.list", "change.record", "change.update",
     "circuit.list", "command.list", "event.activity", "event.dead.list", "event.lag", "event.list", "event.search",
     "event.wait", "fleet.get", "fleet.get_leader", "fleet.report", "hook.config_change", "hook.pre_tool",
     "hook.session_start", "instance.check_health", "instance.list", "instance.set_pause", "lease.list",
@@ -23,9 +24,9 @@ REPEATABLE = frozenset({
 })
 FOR_PERSONS = frozenset({
     "agent.halt", "agent.resume", "approval.answer", "approval.revoke", "audit.accept", "audit.tail", "audit.verify",
-    "budget.raise", "budget.set", "circuit.reset", "circuit.trip", "delivery.pause", "delivery.resume",
-    "event.dead.drop", "event.dead.retry", "event.group.drop", "event.group.resolve_gaps", "lease.release",
-    "limit.set", "loss.review", "member.add", "member.remove", "member.rotate", "pattern.switch",
+    "budget.raise", "budget.set", "change.drop", "change.reject", "circuit.reset", "circuit.trip", "delivery.pause",
+    "delivery.resume", "event.dead.drop", "event.dead.retry", "event.group.drop", "event.group.resolve_gaps",
+    "lease.release", "limit.set", "loss.review", "member.add", "member.remove", "member.rotate", "pattern.switch",
     "record.list_workspaces", "record.rebuild", "record.verify", "task.answer", "undo.apply", "undo.diff",
     "undo.dismiss", "undo.forget", "undo.list", "undo.preview", "undo.status", "webhook.add", "webhook.remove",
     "webhook.rotate", "webhook.test",

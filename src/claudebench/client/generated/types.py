@@ -293,6 +293,90 @@ class BudgetUse(ApiType, kw_only=True):
     next_step: str
 
 
+class ChangeConfirmResult(ApiType, kw_only=True):
+    """The ids of the changes whose revisions must not be published."""
+
+    refused: list[str]
+
+
+class ChangeOutcome(ApiType, kw_only=True):
+    """What a rebuild has done to a change, or has found in git.
+
+    The server shortens a long title, reason, diff or list of commits, so that no commit can stop a rebuild.
+
+    Args:     task_id: the task that the change's commits name, if any.     state: `landed`, `merged`, `evicted`,
+    `probably_merged` or `set_aside`.     details: replaces the stored details and diff, if it is set.
+    """
+
+    id: str
+    task_id: str = ""
+    title: str = ""
+    state: str
+    revision: int
+    commits: list[str] = []
+    merged_into: str = ""
+    reason: str = ""
+    details: CodeChange | None = None
+
+
+class ChangePage(ApiType, kw_only=True):
+    """A page of changes. `series` is present if the request named one."""
+
+    changes: list[ChangeRecord]
+    next_cursor: str | None = None
+    series: SeriesRecord | None = None
+
+
+class ChangeRecord(ApiType, kw_only=True):
+    """A change as the server stores it. A revision number of 0 means none.
+
+    Args:     task_id: '' for a commit that belongs to no task of this server.     series: the name of the series that
+    the change is in, or is meant for.     revision: the latest revision.     landed_revision: the latest revision that
+    has entered the series.     merged_revision: the latest revision that the target has. `merged_into` is a target
+    commit that has it.     rejected_revision: this revision and earlier ones can only be merged together with a later
+    one.     removed_revision: this revision and earlier ones must leave the series, for any reason.
+    dropped_revision: the latest revision that the user has dropped.     rejections: how often the user has rejected or
+    dropped the change. After each time, an agent must run.     repairs: the agent runs that conflicts and failed checks
+    have cost since the user last decided.     commits: its commits when it was last seen in the series, oldest first.
+    depends_on: the tasks whose changes it builds on.     reason: why it is in this state, such as the user's reason for
+    a rejection.     details: its files, check and summary. The diff is empty unless it was requested.
+    """
+
+    id: str
+    task_id: str = ""
+    series: str = ""
+    title: str = ""
+    state: str = "working"
+    revision: int = 0
+    landed_revision: int = 0
+    merged_revision: int = 0
+    merged_into: str = ""
+    rejected_revision: int = 0
+    removed_revision: int = 0
+    dropped_revision: int = 0
+    rejections: int = 0
+    repairs: int = 0
+    commits: list[str] = []
+    depends_on: list[str] = []
+    reason: str = ""
+    details: CodeChange | None = None
+    updated_at: str = ""
+
+
+class ChangeRecordResult(ApiType, kw_only=True):
+    """The ids of the changes that were left as they are, because they belong to another user and series."""
+
+    ignored: list[str]
+
+
+class ChangeRevision(ApiType, kw_only=True):
+    """A revision that is about to be published. With `epoch`, its task must still be in progress in that epoch."""
+
+    id: str
+    revision: int
+    epoch: int | None = None
+
+
 class ChangedMember(ApiType, kw_only=True):
     """A member after a change. `token` is shown only once, and is '' after a removal.
 
@@ -304,6 +388,23 @@ class ChangedMember(ApiType, kw_only=True):
     token: str
     url: str
     unconfirmed: list[str]
+
+
+class CheckResult(ApiType, kw_only=True):
+    """A run of the check.
+
+    Args:     output: the end of what it printed.     timed_out: whether it was stopped at its time limit.
+    flaky_output: if it passed only at the second try, the end of what the first try printed.     batch: the tasks that
+    were checked together, if there were several. Only their combined result was checked.
+    """
+
+    state: str
+    command: str = ""
+    seconds: float = 0
+    output: str = ""
+    timed_out: bool = False
+    flaky_output: str = ""
+    batch: list[str] = []
 
 
 class CircuitInfo(ApiType, kw_only=True):
@@ -327,6 +428,26 @@ class CircuitPage(ApiType, kw_only=True):
     """
 
     circuits: list[CircuitInfo]
+
+
+class CodeChange(ApiType, kw_only=True):
+    """The content of a change, as review shows it.
+
+    Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
+    warnings: sentences about deleted or skipped tests and changed CI files.     summary: what the agent wrote about its
+    work.     agent: the name of the program that made it, such as `claude`.
+    """
+
+    files: list[FileChange] = []
+    file_count: int = 0
+    added: int = 0
+    deleted: int = 0
+    diff: str = ""
+    is_diff_cut: bool = False
+    warnings: list[str] = []
+    check: CheckResult = {"state":"unchecked","command":"","seconds":0,"output":"","timedOut":False,"flakyOutput":"","batch":[]}
+    summary: str = ""
+    agent: str = ""
 
 
 class CommandInfo(ApiType, kw_only=True):
@@ -634,6 +755,14 @@ class FailedTask(ApiType, kw_only=True):
     dead_letter: bool
     epoch: int
     member: str = ""
+
+
+class FileChange(ApiType, kw_only=True):
+    """A file, with its numbers of added and deleted lines."""
+
+    path: str
+    added: int
+    deleted: int
 
 
 class FinishedTask(ApiType, kw_only=True):
@@ -1536,6 +1665,20 @@ class ScriptMetrics(ApiType, kw_only=True):
     replaces: str | None = None
     p50_ms: float | None = None
     p99_ms: float | None = None
+
+
+class SeriesRecord(ApiType, kw_only=True):
+    """A series as the server stores it.
+
+    Args:     term: the fencing token of the latest rebuild.     bases: the last 20 target commits that it was built on,
+    newest first. They show where it starts after the         target is rewritten.     passed: a digest of the latest
+    published tree and of the commands that it has passed.
+    """
+
+    name: str
+    term: int = 0
+    bases: list[str] = []
+    passed: str = ""
 
 
 class SessionContext(ApiType, kw_only=True):

@@ -1,6 +1,6 @@
 -- dependencies: tasks that wait for other tasks.
 -- uses  task queue event refuse
--- KEYS  waits stuck freeing done
+-- KEYS  waits stuck freeing done task dependents
 
 -- A task that depends on task n is in the set waits:n, or in stuck:n if n has failed or was cancelled or deleted.
 -- Its field `waiting` counts its dependencies of both kinds, and `blocked` only the second kind.
@@ -83,5 +83,24 @@ local function wait_for(t, dependencies)
     local n = dependency[1]
     local status = dependency[2]
     redis.call('SADD', blocks(status) and k_stuck(n) or k_waits(n), t.n)
+  end
+end
+
+-- Returns the numbers of all tasks that task t depends on, including its parts.
+local function dependencies_of(t)
+  local numbers = {}
+  for n in string.gmatch(redis.call('HGET', k_task(t.n), 'deps') or '', '%d+') do
+    numbers[#numbers + 1] = tonumber(n)
+  end
+  return numbers
+end
+
+-- Lists task t in dependents:n of each dependency. Unlike waits:n, that list outlasts the dependency's completion.
+local function index_dependencies(t)
+  for _, n in ipairs(dependencies_of(t)) do
+    if redis.call('EXISTS', k_task(n)) == 1 then
+      redis.call('ZADD', k_dependents(n), t.n, t.n)
+      redis.call('ZREMRANGEBYRANK', k_dependents(n), 0, -1 - DEPENDENTS_MAX)
+    end
   end
 end

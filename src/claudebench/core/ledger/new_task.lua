@@ -66,6 +66,7 @@ local function new_task(new, aging_setting)
   end
   local row = store_task(t, unpack(fields))
   wait_for(t, new.open)
+  if new.depends_on ~= '' then index_dependencies(t) end
   add_related(t)
   add_ready(t)
   return emit('task.created', 't-' .. t.n, '{' .. task_members(t) .. members .. '}'), t.n, row

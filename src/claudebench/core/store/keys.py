@@ -230,6 +230,27 @@ KEYS: dict[str, Key] = {
         Key(
             "stuck", "stuck:{n}", "set", "Tasks that are blocked because this task failed, or was cancelled or deleted."
         ),
+        Key("dependents", "dependents:{n}", "zset", "The newest 1,000 tasks that depend on this task, by task number."),
+        Key("changerecords", "change_records", "hash", "The merge queue's changes: id -> record (MessagePack)."),
+        Key(
+            "changedetails",
+            "change_details:{id}",
+            "hash",
+            "One change's `details` (JSON) and `diff`. The last 200 closed changes keep them for 7 days.",
+        ),
+        Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),
+        Key("serieschanges", "open_changes:{series}", "zset", "Like `open_changes`, but for one series."),
+        Key("closedchanges", "closed_changes", "zset", "The last 10,000 merged or dropped changes, in order."),
+        Key("queuedchanges", "queued_changes", "zset", "Changes that wait for their check's result: id -> since when."),
+        Key(
+            "changemeta",
+            "changes_meta",
+            "hash",
+            "Merge queue counters. `seq`, `term`: the last change number and rebuild term. `checks`, `checkMs`, "
+            "`waits`, `waitMs`: counts and total durations. `batch`: a hash of the last shared check.",
+        ),
+        Key("series", "series", "hash", "The merge queue's series: name -> record (MessagePack). At most 1,000."),
+        Key("seriesage", "series_age", "zset", "When each series was last written."),
         Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),
         Key("done", "done", "string", "A bitmap. Bit n is set if task n was completed, even if it was later deleted."),
         Key("imported", "imported", "hash", "Imported tasks: hash of the item's text -> task. At most 200,000."),

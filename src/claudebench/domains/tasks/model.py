@@ -165,7 +165,9 @@ def check_parts(parts: list[NewTask]) -> list[NewTask]:
 class TaskAnswerRequest(TaskRequest):
     id: Id
     text: Annotated[Message | None, Meta(description="The answer, which the next agent reads")] = None
-    accept: Annotated[bool, Meta(description="Complete a task whose agent has changed nothing")] = False
+    accept: Annotated[
+        bool, Meta(description="Complete a task whose agent has changed nothing, or withdraw a rejection")
+    ] = False
     epoch: Annotated[
         Annotated[int, Meta(ge=0)] | None, Meta(description="Epoch of the task; rejected if it has asked again since")
     ] = None

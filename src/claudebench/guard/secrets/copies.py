@@ -83,5 +83,6 @@ def _mask(value: Any, name: str = "") -> Any:
     elif isinstance(value, msgspec.Raw):
         value = msgspec.Raw(mask_payload("", bytes(value)))  # JSON without an event type
     elif isinstance(value, msgspec.Struct) and has_hint(_encode(value)):  # our own names of fields mean no secrets
-        value = replace(value, **{field: _mask(member) for field, member in asdict(value).items()})
+        fields = {field: _mask(member, "diff" if field == "diff" else "") for field, member in asdict(value).items()}
+        value = replace(value, **fields)
     return value

@@ -1,9 +1,27 @@
 -- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
 --
--- uses  presence sweep transitions ownership refuse event
+-- uses  presence sweep transitions ownership changes refuse event
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
+
+-- Records that no further revision of a landed change will come. This withdraws its rejection.
+local function keep_as_it_is(c)
+  local state = 'set_aside'
+  if is_in_series(c) then
+    state = 'landed'
+  elseif c.dropped_revision >= c.landed_revision then
+    state = 'dropped'
+  elseif c.merged_revision >= c.landed_revision then
+    state = 'merged'
+  end
+  c.rejected_revision = math.min(c.rejected_revision, c.landed_revision - 1)
+  local is_new_state = state ~= c.state
+  if is_new_state then enter_state(c, state) end
+  store_change(c)
+  if is_new_state then emit_change(c, state, c.landed_revision) end
+end
+
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
@@ -12,12 +30,15 @@ if not t.options.is_asking then
 end
 if is_stale(t, epoch) then return stale(t, 'the task has another question now; read it first') end
 local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
-if accept == '1' and question.kind ~= 'no change' then
+local c = change_of(t)
+local has_rejected_work = c and awaits_revision(c) and is_in_series(c)
+if accept == '1' and question.kind ~= 'no change' and not has_rejected_work then
   return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
 end
 
 if text ~= '' then add_comment(n, by, text) end
 if accept == '1' then
+  if c and c.landed_revision > 0 then keep_as_it_is(c) end
   local result = cjson.encode({summary = question.text, acceptedBy = by})
   finish(t, 'completed', 'result', result)
   local payload = '{' .. task_members(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'

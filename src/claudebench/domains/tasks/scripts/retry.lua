@@ -15,6 +15,5 @@ if is_stale(t, epoch) then return stale(t, 'the task was retried, and has ended 
 local refusal = refuse_reopen(t, is_person == '1')
 if refusal then return refusal end
 
-reopen(t)
-local position = emit('task.reopened', 't-' .. t.n, '{' .. task_members(t) .. '}')
+local position = retry_task(t)
 return {position, t.n, unpack(stored(n))}

@@ -22,6 +22,7 @@ for part = first, first + #parts - 1 do
   redis.call('SADD', k_waits(part), t.n)
 end
 redis.call('HSET', k_task(n), 'deps', dependencies)
+index_dependencies(t)
 if t.status == 'in_progress' then t.attempts = t.attempts - 1 end
 t.waiting = #parts
 t.options.split_epoch = t.epoch

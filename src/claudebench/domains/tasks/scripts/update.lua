@@ -62,11 +62,11 @@ local function apply(t, new)
 end
 
 -- Returns whether a user may make this update to another user's task. They can start it for an instance, and while
--- they hold it, end it and record how its change lands. They write nothing that the task's user would run.
+-- they hold it, end it and record its worktree and parts. They write nothing that the task's user would run.
 local function is_open_to_others(t, new, caller)
   if new.text or new.description or new.priority or new.labels then return false end
   for key in pairs(new.metadata or {}) do
-    local is_landing_key = key == 'change' or key == 'worktree' or key == 'parts:' .. calling_member()
+    local is_landing_key = key == 'worktree' or key == 'parts:' .. calling_member()
     if not holds(t) or not is_landing_key then return false end
   end
   return holds(t) or (new.status == 'in_progress' and caller ~= '')
@@ -108,8 +108,7 @@ if new.text or new.priority or new.metadata or new.description or new.labels the
   position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. new.changed .. '}')
 end
 if reopens then
-  reopen(t)
-  position = emit('task.reopened', 't-' .. t.n, '{' .. task_members(t) .. '}')
+  position = retry_task(t)
 elseif changes_status and status == 'in_progress' then
   begin(t, caller, caller == '' and UNOWNED_LEASE_MS or '')
   store_task(t)

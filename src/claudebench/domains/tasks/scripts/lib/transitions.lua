@@ -1,6 +1,6 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
--- uses  task queue refuse dependencies
--- KEYS  task own dead done finished comments waits stuck ls labelled children asking
+-- uses  task queue refuse dependencies changes reopening
+-- KEYS  task own dead finished comments waits stuck dependents ls labelled children asking
 
 -- In the checks below, `instance` and `epoch` are '' if the caller did not send them. `status` is the status that
 -- the caller wants to set, if any.
@@ -66,32 +66,11 @@ local function refuse_reopen(t, is_person)
   return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
 end
 
--- Resets a finished task to pending, and returns its packed row. Further arguments are fields and values to store.
--- Call refuse_reopen first.
-local function reopen(t, ...)
-  if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
-  redis.call('ZREM', k_dead, t.n)
-  redis.call('ZREM', k_finished, t.n)
-  redis.call('SETBIT', k_done, t.n, 0)
-  redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
-  t.epoch = next_epoch(t)
-  t.status = 'pending'
-  t.owner = ''
-  t.attempts = 0
-  t.finished_ms = 0
-  t.dead = false
-  t.was_released = true
-  t.ready_ms = now_ms
-  t.deny = {}
-  t.lost = 0
-  t.releases = 0
-  t.queued_ms = now_ms
+-- Starts a finished task afresh, and returns the event's position. Call refuse_reopen first.
+local function retry_task(t)
   t.options.split_epoch = nil
-  count_kind(t)
-  add_ready(t)
-  local row = store_task(t, ...)
-  settle(t.n)
-  return row
+  renew_dependencies(t)
+  return reopen(t)
 end
 
 -- Notes that task n must be removed from the sorted set `key`.
@@ -101,7 +80,7 @@ local function drop(removals, key, n)
 end
 
 local function remove_from_dependencies(t)
-  for dependency in string.gmatch(redis.call('HGET', k_task(t.n), 'deps'), '%d+') do
+  for _, dependency in ipairs(dependencies_of(t)) do
     redis.call('SREM', k_waits(dependency), t.n)
     redis.call('SREM', k_stuck(dependency), t.n)
   end
@@ -109,10 +88,11 @@ end
 
 -- Deletes tasks that are neither held nor ready, and their comments, with one call for each index. Their events
 -- remain. Their dependents stay in waits:n or stuck:n, and completed tasks keep their bit in `done`.
+-- A change that never landed is deleted with its task. No task may have an unmerged change.
 local function forget(tasks)
   local removals = {}
-  local hashes = {}
-  for at, t in ipairs(tasks) do
+  local keys = {}
+  for _, t in ipairs(tasks) do
     for _, order in ipairs({'created', 'priority', 'updated'}) do drop(removals, k_ls(t.status, order), t.n) end
     if finished(t) then drop(removals, k_finished, t.n) else discount_kind(t) end
     if t.options.is_asking then drop(removals, k_asking, t.n) end
@@ -121,9 +101,12 @@ local function forget(tasks)
     if t.options.parent then drop(removals, k_children(t.options.parent), t.n) end
     if t.owner ~= '' then drop(removals, k_own(t.owner), t.n) end
     if t.waiting > 0 then remove_from_dependencies(t) end
-    hashes[2 * at - 1] = k_task(t.n)
-    hashes[2 * at] = k_comments(t.n)
+    local c = change_of(t)
+    if c and not is_closed_change(c) then delete_change(c) end
+    table.insert(keys, k_task(t.n))
+    table.insert(keys, k_comments(t.n))
+    table.insert(keys, k_dependents(t.n))
   end
   for key, numbers in pairs(removals) do redis.call('ZREM', key, unpack(numbers)) end
-  redis.call('UNLINK', unpack(hashes))
+  redis.call('UNLINK', unpack(keys))
 end

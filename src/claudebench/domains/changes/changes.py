@@ -1,0 +1,123 @@
+"""The commands `change.*` and their events.
+
+Git is the authority on what a series contains, and the server on the user's decisions. A change has three writers:
+its task's holder, fenced by the epoch; the process that rebuilds its series, fenced by the term; and the user.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET, UnsetType
+
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.resilience.policy import COSTLY
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.context import Context
+from claudebench.domains.changes import model
+from claudebench.domains.changes.store import ChangeStore
+from claudebench.work.change import ChangeRecord, ChangeState, SeriesRecord
+
+
+class ChangeTransition(EventPayload):
+    """The change after the event, and the revision that the event is about. `taskId` is empty without a task.
+
+    `state` differs from the event's name if a decision or a later revision takes precedence. `unaccepted` is true if
+    the target has gained work that the user had rejected or dropped.
+    """
+
+    id: str
+    task_id: str
+    series: str
+    title: str
+    state: ChangeState
+    revision: int
+    reason: str
+    unaccepted: bool | UnsetType = UNSET
+
+
+EVENTS = (
+    EventType("change.working", "an agent began to write a revision of a change", ChangeTransition),
+    EventType("change.queued", "a revision entered the merge queue", ChangeTransition),
+    EventType("change.checking", "the check of a revision began", ChangeTransition),
+    EventType("change.conflict", "a revision did not apply to its series", ChangeTransition),
+    EventType("change.check_failed", "a revision failed the check, or the remote refused it", ChangeTransition),
+    EventType("change.landed", "a revision entered its series", ChangeTransition),
+    EventType("change.rejected", "the user requested another revision of a change", ChangeTransition),
+    EventType("change.evicted", "a change left its series, and its task was reopened", ChangeTransition),
+    EventType("change.probably_merged", "the target gained nearly all the lines of a change", ChangeTransition),
+    EventType("change.set_aside", "a change left its series, and waits for the user", ChangeTransition),
+    EventType("change.dropped", "the user dropped a change", ChangeTransition),
+    EventType("change.merged", "a revision reached the target", ChangeTransition),
+)
+
+
+@handler("change.get", right="read", changes=False)
+async def get(request: model.ChangeGetRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Return a change with its details.
+
+    A merged or dropped change loses its details after 7 days, or when 200 later ones have been merged or dropped.
+    """
+    return await changes.get(context.workspace, request)
+
+
+@handler("change.list", right="read", changes=False, policy=COSTLY)
+async def list_(request: model.ChangeListRequest, context: Context, changes: ChangeStore) -> model.ChangePage:
+    """Return a page of the changes that are neither merged nor dropped, oldest first and without diffs.
+
+    A dropped change that has reached the target is listed too, until the user drops it again.
+    """
+    return await changes.list(context.workspace, request)
+
+
+@handler("change.update", right="work", idempotent=True)
+async def update(request: model.ChangeUpdateRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Record the progress of a task's change. Only the task's holder can.
+
+    Omitted fields keep their values, but a new state clears `reason`. The reply has no details. If the holder loses
+    the task, a queued or checking change is reported as `working`.
+    """
+    return context.record_change(await changes.update(context.origin(), request))
+
+
+@handler("change.begin_rebuild", right="work", idempotent=True)
+async def begin_rebuild(
+    request: model.ChangeBeginRebuildRequest, context: Context, changes: ChangeStore
+) -> SeriesRecord:
+    """Give a series a new term. Calls with an earlier term are refused from then on."""
+    return context.record_change(await changes.begin_rebuild(context.origin(), request.series))
+
+
+@handler("change.confirm", right="work", idempotent=True)
+async def confirm(
+    request: model.ChangeConfirmRequest, context: Context, changes: ChangeStore
+) -> model.ChangeConfirmResult:
+    """Check that revisions are still accepted, just before a rebuild moves a branch."""
+    return context.record_change(await changes.confirm(context.origin(), request))
+
+
+@handler("change.record", right="work", idempotent=True)
+async def record(
+    request: model.ChangeRecordRequest, context: Context, changes: ChangeStore
+) -> model.ChangeRecordResult:
+    """Record the outcomes of a rebuild. An eviction reopens the task, and its unfinished dependents wait again."""
+    return context.record_change(await changes.record(context.origin(), request))
+
+
+@handler("change.reject", right="person")
+async def reject(request: model.ChangeRejectRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Request another revision of a change. Its task is reopened, and its unfinished dependents wait again."""
+    origin = context.origin(request.instance_id or "")
+    by = context.identity.name_author(origin.actor)
+    return context.record_change(await changes.reject(origin, request, by))
+
+
+@handler("change.drop", right="person")
+async def drop(request: model.ChangeDropRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Keep a change from being merged, and cancel its task.
+
+    Each unfinished dependent gets a question: answer it to continue without the change, or cancel that task.
+    A change that is probably merged is only closed, and its task stays completed.
+    """
+    return context.record_change(await changes.drop(context.origin(request.instance_id or ""), request))
+
+
+COMMANDS = (get, list_, update, begin_rebuild, confirm, record, reject, drop)

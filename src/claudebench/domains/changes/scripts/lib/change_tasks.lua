@@ -1,0 +1,52 @@
+-- change_tasks: what a rejection, an eviction or a drop does to the change's task and to its dependents.
+-- uses  clock task queue dependencies ownership attempts reopening agent_sessions event
+-- KEYS  task asking dependents waits stuck
+
+-- Takes an unfinished task from its holder, if it has one. This uses no attempt.
+local function release_if_held(t, why)
+  if finished(t) or is_free(t) then return end
+  local message = 'Your task t-' .. t.n .. ' was released (' .. why .. '). Stop working on it.'
+  send_message(reader_of(t), '', nil, cjson.encode(message))
+  release_or_fail(t, why)
+end
+
+local function unfinished_dependents(t)
+  local dependents = {}
+  -- Tasks that an older version has created are only in the two sets.
+  for _, number in ipairs(redis.call('ZUNION', 3, k_dependents(t.n), k_waits(t.n), k_stuck(t.n))) do
+    local dependent = load_task(number)
+    if dependent and not finished(dependent) then dependents[#dependents + 1] = dependent end
+  end
+  return dependents
+end
+
+-- Suspends an unfinished task until the user decides whether it continues without the task number `dropped`.
+local function ask_about_drop(t, dropped)
+  release_if_held(t, 'dependency dropped')
+  local text = string.format('This task builds on t-%d, whose change was dropped. ' ..
+    'Answer to let it continue without t-%d, or cancel it.', dropped, dropped)
+  add_comment(t.n, 'claudebench', cjson.encode(text), true)
+  if t.options.is_asking then -- the earlier question still needs its answer
+    text = text .. '\n\n' .. cjson.decode(redis.call('HGET', k_task(t.n), 'result')).text
+  end
+  local question = cjson.encode({at = now_ms, kind = 'question', by = 'claudebench', text = text})
+  remove_ready(t)
+  t.options.is_asking = true
+  free_task(t)
+  redis.call('HSET', k_task(t.n), 'result', question)
+  redis.call('ZADD', k_asking, t.n, t.n)
+  emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
+end
+
+-- Makes a task pending, whatever its status, and makes its unfinished dependents wait for it. A task that was split
+-- stays split. Returns the numbers of its dependencies that were dropped.
+local function send_back(t, why)
+  release_if_held(t, why)
+  local dropped = renew_dependencies(t)
+  if finished(t) then reopen(t) end
+  for _, dependent in ipairs(unfinished_dependents(t)) do
+    release_if_held(dependent, 'dependency reopened')
+    wait_again(dependent, t.n)
+  end
+  return dropped
+end

@@ -1,0 +1,87 @@
+-- outcomes: applies what a rebuild or a review has found in git to a change.
+-- uses  task persons changes change_records change_tasks series
+--
+-- An `outcome` is an unpacked `PackedOutcome` (store.py).
+
+-- Returns an error unless the caller may decide about a change. One without a task belongs to its series.
+local function refuse_change(c)
+  if c.n then return refuse_other(c.member, c.task_id) end
+  return refuse_series(load_series(c.series))
+end
+
+-- Returns the change that an outcome is about. An unknown one is new, and not saved yet.
+local function change_for(outcome, series_name)
+  local t = find_task(outcome.task_id)
+  if t and change_id_of(t) == outcome.id then return change_of(t) or new_change(outcome.id, series_name, t) end
+  local c = load_change(outcome.id) or new_change(outcome.id, series_name, nil)
+  if c.title == '' then c.title = outcome.title end
+  return c
+end
+
+-- Each of the next three functions returns the verb of the event to append, or nil if the outcome was known.
+local function apply_landing(c, outcome, is_newly_landed)
+  local was_merged = c.merged_revision >= outcome.revision
+  if not is_newly_landed and not was_merged then return nil end
+  if was_merged then -- the user has reset the target
+    c.merged_revision = 0
+    c.merged_into = ''
+    c.is_unaccepted = nil
+  end
+  if accepts_revision(c, outcome.revision) and outcome.revision == c.revision then
+    enter_state(c, 'landed', outcome.reason)
+  end
+  return 'landed'
+end
+
+local function apply_merge(c, outcome)
+  if c.merged_revision >= outcome.revision then return nil end
+  c.merged_revision = outcome.revision
+  c.merged_into = outcome.merged_into
+  if c.state == 'dropped' then
+    c.is_unaccepted = true
+  elseif outcome.revision == c.landed_revision and not awaits_revision(c) then
+    enter_state(c, 'merged', outcome.reason)
+  end
+  return 'merged'
+end
+
+local function apply_removal(c, outcome)
+  if c.removed_revision >= outcome.revision then return nil end
+  c.removed_revision = c.revision
+  local t = c.n and load_task(c.n)
+  local can_return = t and t.status ~= 'cancelled'
+  local state = outcome.state
+  if state == 'evicted' and not can_return then state = 'set_aside' end
+  enter_state(c, state, outcome.reason)
+  return state
+end
+
+-- Applies an outcome to the table `c`, and writes nothing. Returns the verb of the event to append, or nil.
+local function apply_outcome(c, outcome, series_name)
+  local is_newly_landed = outcome.revision > c.landed_revision
+  c.revision = math.max(c.revision, outcome.revision)
+  c.landed_revision = math.max(c.landed_revision, outcome.revision)
+  local is_latest = outcome.revision == c.landed_revision
+  if is_latest and outcome.commits[1] then c.commits = outcome.commits end
+  if outcome.state == 'merged' then return apply_merge(c, outcome) end
+  if outcome.state ~= 'landed' then return apply_removal(c, outcome) end
+  if is_latest then c.series = series_name end
+  return apply_landing(c, outcome, is_newly_landed)
+end
+
+-- Saves a change after apply_outcome, which has returned `verb`. An evicted change's task is reopened.
+local function save_outcome(c, outcome, verb)
+  if verb == 'landed' and c.state == 'landed' then
+    measure_wait(c)
+    measure_check(outcome.details)
+  end
+  local is_latest = outcome.revision == c.landed_revision
+  save_change(c, is_latest and outcome.details or nil)
+  if not verb then return end
+  if verb == 'evicted' then
+    local t = load_task(c.n)
+    for _, dropped in ipairs(send_back(t, 'change evicted')) do ask_about_drop(t, dropped) end
+  end
+  local is_unaccepted = verb == 'merged' and (c.state == 'dropped' or awaits_revision(c))
+  emit_change(c, verb, outcome.revision, is_unaccepted)
+end

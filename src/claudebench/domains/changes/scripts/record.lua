@@ -1,0 +1,49 @@
+-- record: records the outcomes of a rebuild, and reopens the tasks of evicted changes. Safe to repeat.
+--
+-- flags  allow-oom
+-- uses  presence sweep task persons changes change_records outcomes series event
+-- KEYS  task
+-- ARGV  given_ms actor meta series_name term packed_outcomes packed_passed
+-- The last two arguments are MessagePack: a list of `PackedOutcome`, and a text or nil.
+-- Returns {position, ids of the changes that the caller may not write}.
+
+-- Returns whether an older version has landed a task's change, which it kept in the metadata.
+local function has_legacy_change(t)
+  local metadata = redis.call('HGET', k_task(t.n), 'metadata')
+  return metadata and cmsgpack.unpack(metadata).change ~= nil
+end
+
+local function may_record(c)
+  if not refuse_change(c) then return true end
+  if c.number then return c.series == series_name end
+  -- Without these conditions, an invented eviction could reopen any task of a colleague.
+  local t = load_task(c.n)
+  local was_holder = t.owner ~= '' and member_of(t.owner) == calling_member()
+  return was_holder or (is_shared(series_name) and has_legacy_change(t))
+end
+
+local s = load_series(series_name)
+local outcomes = cmsgpack.unpack(packed_outcomes)
+local opened = 0
+for _, outcome in ipairs(outcomes) do
+  local preview = change_for(outcome, s.name)
+  apply_outcome(preview, outcome, s.name)
+  if not preview.listed_in and not is_closed_change(preview) then opened = opened + 1 end
+end
+local refusal = refuse_series(s) or refuse_term(s, term) or refuse_more_changes(opened)
+if refusal then return refusal end
+
+-- A commit can name anybody's change. An error would let that one commit stop every rebuild.
+local ignored = {}
+for _, outcome in ipairs(outcomes) do
+  local c = change_for(outcome, s.name)
+  if may_record(c) then
+    local verb = apply_outcome(c, outcome, s.name)
+    save_outcome(c, outcome, verb)
+  else
+    ignored[#ignored + 1] = c.id
+  end
+end
+s.passed = cmsgpack.unpack(packed_passed) or s.passed
+store_series(s)
+return {last_position(), ignored, is_repeatable = true}

@@ -1,0 +1,207 @@
+"""Calls the Lua scripts of changes: one script per method, which also updates the tasks and appends the events."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from claudebench.core.rpc.context import Change
+from claudebench.core.rpc.validation import check_size
+from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.timestamps import iso
+from claudebench.domains.changes import model
+from claudebench.domains.tasks.model import MESSAGE_MAX
+from claudebench.guard.secrets.redaction import masked
+from claudebench.work.change import ChangeRecord, ChangeState, SeriesRecord
+from claudebench.work.model import DIFF_BYTES_MAX, CodeChange, fit
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+    from claudebench.core.store.origin import Origin
+    from claudebench.work.change import ChangeOutcome
+
+GET = LuaScript(__package__, "get")
+LIST = LuaScript(__package__, "list")
+MEASURE = LuaScript(__package__, "measure")
+UPDATE = LuaScript(__package__, "update")
+BEGIN_REBUILD = LuaScript(__package__, "begin_rebuild")
+CONFIRM = LuaScript(__package__, "confirm")
+RECORD = LuaScript(__package__, "record")
+REJECT = LuaScript(__package__, "reject")
+DROP = LuaScript(__package__, "drop")
+SCRIPTS = (GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP)
+DETAILS_BYTES_MAX = 65_536  # without the diff
+TITLE_MAX = 500  # characters
+COMMITS_MAX = 100
+CHECK_MAX_S = 7 * 86_400  # keeps an invented duration from overflowing the total
+_pack = msgspec.msgpack.Encoder().encode
+_decode_series = msgspec.msgpack.Decoder(SeriesRecord).decode
+
+
+class PackedDetails(msgspec.Struct):
+    """A `CodeChange` as scripts receive it. `json` lacks the diff. `check_ms` and `batch` are for the metrics."""
+
+    json: str
+    diff: str
+    check_ms: int
+    batch: str
+
+
+class PackedUpdate(msgspec.Struct):
+    """The argument of update.lua. None keeps the stored value."""
+
+    task_id: str
+    epoch: int
+    series: str
+    state: str
+    revision: int | None
+    repairs: int | None
+    depends_on: list[str] | None
+    reason: str | None
+    details: PackedDetails | None
+
+
+class PackedOutcome(msgspec.Struct):
+    """A `ChangeOutcome` as scripts receive it."""
+
+    id: str
+    task_id: str
+    title: str
+    state: str
+    revision: int
+    commits: list[str]
+    merged_into: str
+    reason: str
+    details: PackedDetails | None
+
+
+class PackedDecision(msgspec.Struct):
+    """The argument of reject.lua and drop.lua. `by` is the author of a rejection's comment."""
+
+    id: str
+    reason: str
+    by: str
+    series: str | None
+    landed: PackedOutcome | None
+
+
+class MergeQueueFigures(NamedTuple):
+    """The current length of a workspace's merge queue, and the number and total duration of its checks and waits."""
+
+    queued: int
+    checking: int
+    checks: int
+    check_ms: int
+    waits: int
+    wait_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeStore:
+    """The changes and series of all workspaces. Only `get` and `list` return details."""
+
+    connection: Connection
+
+    async def get(self, workspace: str, request: model.ChangeGetRequest) -> ChangeRecord:
+        return _read_record(*await self.connection.run(GET, workspace, "", request.id, int(request.diff)))
+
+    async def list(self, workspace: str, request: model.ChangeListRequest) -> model.ChangePage:
+        arguments = (request.series or "", _pack(request.ids), int(request.details), request.cursor or 0)
+        series, next_cursor, rows = await self.connection.run(LIST, workspace, "", *arguments)
+        page = model.ChangePage([_read_record(*row) for row in rows])
+        if next_cursor:
+            page.next_cursor = str(next_cursor)
+        if request.series:
+            page.series = _decode_series(series) if series else SeriesRecord(name=request.series)
+        return page
+
+    async def measure(self, workspace: str) -> MergeQueueFigures:
+        reply = await self.connection.run(MEASURE, workspace, "")
+        return MergeQueueFigures(*(int(figure or 0) for figure in reply))
+
+    async def update(self, origin: Origin, request: model.ChangeUpdateRequest) -> Change[ChangeRecord]:
+        update = PackedUpdate(
+            task_id=request.task_id,
+            epoch=request.epoch,
+            series=request.series,
+            state=request.state,
+            revision=request.revision,
+            repairs=request.repairs,
+            depends_on=request.depends_on,
+            reason=request.reason and request.reason[:MESSAGE_MAX],
+            details=_pack_details(request.details),
+        )
+        position, record = await self.connection.change(UPDATE, origin, _pack(update))
+        return Change(position.decode(), _read_record(record))
+
+    async def begin_rebuild(self, origin: Origin, series: str) -> Change[SeriesRecord]:
+        position, record = await self.connection.change(BEGIN_REBUILD, origin, series)
+        return Change(position.decode(), _decode_series(record))
+
+    async def confirm(self, origin: Origin, request: model.ChangeConfirmRequest) -> Change[model.ChangeConfirmResult]:
+        arguments = (request.series, request.term, request.base or "", _pack(request.revisions))
+        position, refused = await self.connection.change(CONFIRM, origin, *arguments)
+        return Change(position.decode(), model.ChangeConfirmResult([change_id.decode() for change_id in refused]))
+
+    async def record(self, origin: Origin, request: model.ChangeRecordRequest) -> Change[model.ChangeRecordResult]:
+        outcomes = [_pack_outcome(outcome) for outcome in request.outcomes]
+        arguments = (request.series, request.term, _pack(outcomes), _pack(request.passed))
+        position, ignored = await self.connection.change(RECORD, origin, *arguments)
+        return Change(position.decode(), model.ChangeRecordResult([change_id.decode() for change_id in ignored]))
+
+    async def reject(self, origin: Origin, request: model.ChangeRejectRequest, by: str) -> Change[ChangeRecord]:
+        position, record = await self.connection.change(REJECT, origin, _pack_decision(request, by))
+        return Change(position.decode(), _read_record(record))
+
+    async def drop(self, origin: Origin, request: model.ChangeDropRequest) -> Change[ChangeRecord]:
+        position, record = await self.connection.change(DROP, origin, _pack_decision(request))
+        return Change(position.decode(), _read_record(record))
+
+
+def _pack_details(details: CodeChange | None) -> PackedDetails | None:
+    if details is None:
+        return None
+    diff = fit(details.diff, DIFF_BYTES_MAX)
+    without_diff = replace(details, diff="", is_diff_cut=details.is_diff_cut or diff != details.diff)
+    check_s = min(max(details.check.seconds, 0), CHECK_MAX_S)
+    return PackedDetails(
+        json=check_size("details", msgspec.json.encode(without_diff), DETAILS_BYTES_MAX).decode(),
+        diff=diff,
+        check_ms=round(check_s * 1000),
+        batch=" ".join(details.check.batch),
+    )
+
+
+def _pack_outcome(outcome: ChangeOutcome) -> PackedOutcome:
+    return PackedOutcome(
+        id=outcome.id,
+        task_id=outcome.task_id,
+        title=outcome.title[:TITLE_MAX],
+        state=outcome.state,
+        revision=outcome.revision,
+        commits=outcome.commits[-COMMITS_MAX:],
+        merged_into=outcome.merged_into,
+        reason=outcome.reason[:MESSAGE_MAX],
+        details=_pack_details(outcome.details),
+    )
+
+
+def _pack_decision(request: model.ChangeRejectRequest | model.ChangeDropRequest, by: str = "") -> bytes:
+    landed = _pack_outcome(request.landed) if request.landed else None
+    reason = masked(request.reason)  # it can become a comment, and those are stored without secrets
+    return _pack(PackedDecision(request.id, reason, by, request.series, landed))
+
+
+def _read_record(packed: bytes, details: bytes | None = None, diff: bytes | None = None) -> ChangeRecord:
+    """Decode a stored change, without the fields that only scripts use (see core/ledger/changes.lua)."""
+    stored = msgspec.msgpack.decode(packed)
+    record = ChangeRecord(**{name: stored[name] for name in ChangeRecord.__struct_fields__ if name in stored})
+    record.state = ChangeState(record.state)
+    record.updated_at = iso(stored["updated_ms"])
+    if details:
+        record.details = msgspec.json.decode(details, type=CodeChange)
+        record.details.diff = diff.decode() if diff else ""
+    return record
