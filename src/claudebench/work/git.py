@@ -8,7 +8,7 @@ import signal
 from asyncio.subprocess import PIPE
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -21,9 +21,9 @@ GIT_VARIABLES = frozenset({
 """Variables that bind git to another repository or index. The hooks and aliases of git set them."""
 SETTINGS = (
     "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "submodule.recurse=false",
-    "-c", "core.useReplaceRefs=false",
+    "-c", "core.useReplaceRefs=false", "-c", "core.logAllRefUpdates=true",
 )  # fmt: skip
-"""With these, git runs no hook, enters no submodule, and ignores `git replace`."""
+"""With these, git runs no hook, enters no submodule, ignores `git replace`, and logs the former tips of branches."""
 OWN_IDENTITY = {
     "GIT_AUTHOR_NAME": "ClaudeBench",
     "GIT_AUTHOR_EMAIL": "claudebench@localhost",
@@ -35,13 +35,6 @@ ERROR_CHARACTERS_MAX = 500
 
 class GitError(Exception):
     """A git command failed. The message is what it printed."""
-
-
-class MergedTree(NamedTuple):
-    """The result of a merge. The files in `conflicts` have conflict markers in `tree`, if they are text."""
-
-    tree: str
-    conflicts: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +90,17 @@ class Git:
         """Return the id of a revision, or '' if there is none."""
         return await self.run("rev-parse", "--quiet", "--verify", "--end-of-options", name, codes=(0, 1))
 
+    async def resolve_all(self, *names: str) -> list[str]:
+        """Return the id of each revision, or '' if there is none, with one process. No name may have a line break."""
+        requests = os.fsencode("".join(f"{name}\n" for name in names))
+        replies = await self.run("cat-file", "--batch-check=%(objectname)", stdin=requests)
+        return ["" if " " in reply else reply for reply in replies.split("\n") if reply]  # `NAME missing`
+
+    async def changed_paths(self, old: str, new: str) -> list[str]:
+        """Return the files that differ between two commits or trees."""
+        output = await self.run("diff-tree", "-r", "-z", "--name-only", old, new, "--")
+        return output.split("\0")[:-1]
+
     async def is_ahead(self, commit: str, *others: str) -> bool:
         """Return whether the history of `commit` has a commit that none of the `others` has."""
         return bool(await self.run("rev-list", "-1", commit, *(f"^{other}" for other in others), "--"))
@@ -105,14 +109,6 @@ class Git:
         """Return a new commit for internal use, which is not signed. No branch changes."""
         options = [f"-p{parent}" for parent in parents]
         return await self.run("commit-tree", "--no-gpg-sign", *options, "-m", message, tree, env=OWN_IDENTITY)
-
-    async def merge(self, base: str, ours: str, theirs: str) -> MergedTree:
-        """Merge the commits `ours` and `theirs` with `base` as the merge base. No worktree or branch changes."""
-        # `merge-tree --merge-base` needs git 2.40. So copy both sides into temporary commits whose parent is `base`.
-        sides = await asyncio.gather(*(self.commit(f"{side}^{{tree}}", "side", base) for side in (ours, theirs)))
-        options = ("--write-tree", "--name-only", "--no-messages", "-z")
-        tree, *conflicts = (await self.run("merge-tree", *options, *sides, codes=(0, 1))).split("\0")
-        return MergedTree(tree, [path for path in conflicts if path])
 
 
 def _summarise_errors(stderr: bytes) -> str:
