@@ -27,10 +27,11 @@ NOT_FOUND_HINT = (
 class SetupFailed(Exception):
     """The setup failed in a worktree that has no change. `output` is the end of what it printed."""
 
-    def __init__(self, command: str, output: str) -> None:
+    def __init__(self, command: str, output: str, *, timed_out: bool = False) -> None:
         super().__init__(f"the setup `{command}` failed")
         self.command = command
         self.output = output
+        self.timed_out = timed_out
 
 
 async def run_shell(
@@ -49,6 +50,7 @@ async def run_shell(
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
+    timed_out = False
     try:
         async with asyncio.timeout(timeout_s):
             code = await run_program(
@@ -56,11 +58,12 @@ async def run_shell(
             )
     except TimeoutError:
         code = 1
+        timed_out = True
         add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
     output = fit(output_tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
-    return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output)
+    return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output, timed_out)
 
 
 def reserve_port(preferred: int) -> socket.socket:

@@ -25,7 +25,7 @@ from uuid import uuid4
 import msgspec
 
 from claudebench.work.git import Git
-from claudebench.work.model import RoundState
+from claudebench.work.model import RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 
@@ -36,8 +36,10 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
+RECORD_FORMAT = 2
 SUBMODULE = "160000"  # git's file mode for a submodule
 DIGEST_BYTES_MAX = 4_000_000
+CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 CACHE_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 MANIFESTS = re.compile(
     r"(^|/)(pyproject\.toml|setup\.(py|cfg)|[^/]*(requirements|constraints)[^/]*(/[^/]*)?\.(txt|in)|Pipfile|Gemfile"
@@ -58,6 +60,9 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     Args:
         created_at: when its task was created.
         base: the landed commit that the work is on top of; '' if the worktree does not exist.
+        head: the commit at which the worker last left the branch. `base` is known to be right for it.
+        restored: the commits of an evicted change that have been applied to the work.
+        stale_manifests: the manifests whose dependencies may not be installed.
         moving_to: the commit whose files are being written.
         setup: a digest of the last setup's inputs; '' if it has not succeeded.
         task_files: while the setup runs, the files that the task had changed before. Otherwise None.
@@ -69,6 +74,9 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
 
     created_at: str = ""
     base: str = ""
+    head: str = ""
+    restored: list[str] = []
+    stale_manifests: list[str] = []
     moving_to: str = ""
     setup: str = ""
     task_files: list[str] | None = None
@@ -77,11 +85,25 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     conflicts: list[str] = []
     port: int = 0
     state: RoundState = msgspec.field(default_factory=RoundState)
+    format: int = RECORD_FORMAT
 
     @property
     def is_empty(self) -> bool:
         """Whether there is neither a worktree nor any state that a later attempt needs."""
         return not self.base and self.state == RoundState()
+
+
+def read_record(file: Path) -> WorktreeRecord:
+    """Read a worktree's record, which an earlier version may have written."""
+    fields = json.loads(file.read_text())
+    if "format" not in fields:  # the first format had no phase
+        state = fields.get("memory", {})
+        if state.get("summary") is None:
+            state["summary"] = ""
+            state["phase"] = RoundPhase.REPAIR if state.get("feedback") else RoundPhase.WRITE
+        else:
+            state["phase"] = RoundPhase.SUBMIT
+    return msgspec.convert(fields, WorktreeRecord)
 
 
 class ListedFile(NamedTuple):
@@ -127,6 +149,8 @@ class WorktreeDirectory:
         self.lock = lock
         self.record = record
         self.git_dir = checkout.common_dir / "worktrees" / f"claudebench-{path.name}"
+        # Keeps the base from garbage collection after the landing branch was rewritten.
+        self._base_ref = f"refs/claudebench/bases/{path.name}"
         settings = ("-c", "core.sparseCheckout=false", "-c", "checkout.workers=0", *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
         self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
@@ -149,7 +173,8 @@ class WorktreeDirectory:
                 folder.unlink()
             folder.mkdir(parents=True, exist_ok=True)
         branch_lock = self.checkout.common_dir / "refs" / "heads" / f"{self.branch}.lock"
-        for leftover in (*self.git_dir.glob("*.lock"), self.git_dir / "config.worktree", branch_lock):
+        base_lock = self.checkout.common_dir / f"{self._base_ref}.lock"
+        for leftover in (*self.git_dir.glob("*.lock"), self.git_dir / "config.worktree", branch_lock, base_lock):
             erase(leftover)
         if not (self.git_dir / "HEAD").exists():
             (self.git_dir / "reftable").mkdir(exist_ok=True)  # needed if the repository has this format
@@ -170,13 +195,26 @@ class WorktreeDirectory:
     async def set_head(self, commit: str) -> None:
         """Move the branch and check it out, without changing a file. A merge, rebase or bisection is forgotten."""
         if self.branch:
-            await self.git.run("update-ref", f"refs/heads/{self.branch}", commit)
-            await self.git.run("symbolic-ref", "HEAD", f"refs/heads/{self.branch}")
+            updates = f"update refs/heads/{self.branch} {commit}\nupdate {self._base_ref} {self.record.base}\n"
+            await self.git.run("update-ref", "--stdin", stdin=os.fsencode(updates))
+            if not self._is_on_branch():
+                await self.git.run("symbolic-ref", "HEAD", f"refs/heads/{self.branch}")
         else:
             await self.git.run("update-ref", "--no-deref", "HEAD", commit)
         for pattern in UNFINISHED:
             for state_file in list(self.git_dir.glob(pattern)):
                 erase(state_file)
+
+    def _is_on_branch(self) -> bool:
+        """Return whether the file HEAD shows that the branch is checked out. With reftable, it shows nothing."""
+        if (self.checkout.common_dir / "reftable").exists():
+            return False
+        return read_small(self.git_dir / "HEAD") == os.fsencode(f"ref: refs/heads/{self.branch}\n")
+
+    async def delete_refs(self) -> None:
+        """Delete the branch, and the ref that keeps its base."""
+        deletions = f"delete refs/heads/{self.branch}\ndelete {self._base_ref}\n"
+        await self.checkout.git.run("update-ref", "--stdin", stdin=os.fsencode(deletions))
 
     async def list_files(self, *options: str) -> list[ListedFile]:
         """Return untracked files, submodules, flagged or unmerged files, and what the `ls-files` options add."""
@@ -201,6 +239,10 @@ class WorktreeDirectory:
         if path.is_dir() and not path.is_symlink() and not self.is_cache(name):
             for child in sorted(path.iterdir()):
                 yield from self.walk(f"{name}/{child.name}")
+
+    def has_markers(self, name: str) -> bool:
+        """Return whether a file has conflict markers."""
+        return bool(CONFLICT_MARKER.search(read_small(self.path / name) or b""))
 
     def is_behind_link(self, name: str) -> bool:
         """Return whether a directory above a file is a symbolic link, which can lead out of the worktree."""
@@ -234,7 +276,7 @@ class WorktreeDirectory:
         """
         tree_entries = []
         if command:
-            words = {word.removeprefix("./") for word in re.findall(r"[^\s'\";&|<>()=]+", command)}
+            words = named_files(command)
             tree = await self.checkout.git.run("ls-tree", "-r", "-z", commit)
             for entry in tree.split("\0"):
                 _, _, path = entry.partition("\t")
@@ -268,8 +310,11 @@ class WorktreeDirectory:
         setup_files = await asyncio.to_thread(self._stamp_files, names, set(task_files))
         if result and result.state == "failed":
             self.save(task_files=None, setup_files=setup_files)
-            raise SetupFailed(project.setup, result.output)
-        self.save(setup=digest, task_files=None, setup_files=setup_files)
+            raise SetupFailed(project.setup, result.output, timed_out=result.timed_out)
+        stale = self.record.stale_manifests
+        if result:  # it cannot have installed what the agent has yet to resolve
+            stale = [path for path in stale if self.has_markers(path)]
+        self.save(setup=digest, task_files=None, setup_files=setup_files, stale_manifests=stale)
 
     def _copy_from_checkout(self, names: list[str]) -> None:
         """Copy files from the user's checkout. Never overwrite the task's work, or write through a symbolic link."""
@@ -303,6 +348,11 @@ class WorktreeDirectory:
         self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="")
         for renamed in self.path.parent.glob(".deleted-*"):  # including those that a killed worker has left
             ERASER.submit(erase, renamed)
+
+
+def named_files(command: str) -> set[str]:
+    """Return the words of a shell command, each of which may be the path of a file that it reads."""
+    return {word.removeprefix("./") for word in re.findall(r"[^\s'\";&|<>()=]+", command)}
 
 
 def _repair_pointer(file: Path, line: str) -> None:

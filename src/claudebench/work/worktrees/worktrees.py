@@ -9,40 +9,41 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import json
 import os
-import re
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import msgspec
-
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import GitError
+from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
+from claudebench.work.worktrees.base import choose_base, find_upstreams
+from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import SetupFailed, reserve_port, run_shell
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
     MANIFESTS,
     RECORDS,
     SUBMODULE,
+    ListedFile,
     WorktreeDirectory,
     WorktreeRecord,
     erase,
+    named_files,
+    read_record,
     read_small,
 )
 from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Mapping
+    from collections.abc import AsyncIterator, Callable, Mapping, Sequence
     from pathlib import Path
 
     from claudebench.machine.project import Project
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
-CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -94,6 +95,20 @@ class Worktree:
         """The complete environment of the program. `PORT` is a free port."""
         return {**self._files.environment, "PWD": str(self.directory)}
 
+    @property
+    def stale_manifests(self) -> list[str]:
+        """The manifests whose dependencies the agent must install, because there is no setup or it has failed."""
+        return self._files.record.stale_manifests
+
+    def clear_stale_manifests(self) -> None:
+        """Record that an agent has finished a run in which it was asked to install the dependencies."""
+        if self.stale_manifests:
+            self._files.save(stale_manifests=[])
+
+    def has_restored(self, commits: Sequence[str]) -> bool:
+        """Return whether `update` has applied all these commits to the work."""
+        return set(commits) <= set(self._files.record.restored)
+
     def save_state(self) -> None:
         """Write `state` to disk, where it stays until `remove`."""
         self._files.save(state=self.state)
@@ -101,8 +116,8 @@ class Worktree:
     async def open(self, start: str) -> None:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
-            await self._files.move_to(start, base=start)
-            await self._set_up(start, start)
+            await self._files.move_to(start, base=start, head=start)
+            await self._set_up(start, start, is_untouched=True)
         else:
             snapshot = await self._save_work()
             await self._set_up(snapshot.base, snapshot.commit)
@@ -119,36 +134,30 @@ class Worktree:
             raise FailTask(f"a change of the submodule {name} cannot land; commit it by hand from {self.path}")
         return snapshot
 
-    async def update(self, tip: str) -> list[str]:
-        """Put the work on top of `tip`, and return the files with conflicts.
+    async def update(self, tip: str, restore: Sequence[str] = ()) -> list[str]:
+        """Put the work on top of `tip`, and return the files with new conflicts or with markers of earlier ones.
 
+        `restore` are the commits of the task's evicted change. They are applied before the work, and only once.
         The conflicts are left as markers in the files. The setup runs again if its inputs have changed.
         """
-        files = self._files
-        base, work = await self._save_work()
-        if base == tip:
-            return []
-        tree, conflicts = await files.checkout.git.merge(base, work, tip)
-        # After a reset of the landing branch, `base` must not stay an ancestor: the difference would land as a revert.
-        was_reset = await self._git.is_ahead(base, tip)
-        parents = [tip] if was_reset else [work, tip]
-        if conflicts and work not in parents:
-            await self._back_up(work)
-        commit = tip if work == base else await self._git.commit(tree, f"Merge {LANDED}", *parents)
-
-        # The move resets tracked files. If the setup has modified one, it must run again.
-        modified = await self._git.run("ls-files", "-z", "--modified")
-        undoes_setup = any(files.is_from_setup(path) for path in modified.split("\0"))
-        setup_digest = "" if undoes_setup else files.record.setup
-        all_conflicts = sorted({*conflicts, *await self.unresolved()})
-        await files.move_to(commit, base=tip, setup=setup_digest, conflicts=all_conflicts)
+        snapshot = await self._save_work()
+        missing = [commit for commit in restore if not self.has_restored([commit])]
+        conflicts = await self.unresolved()
+        commit = snapshot.commit
+        if snapshot.base != tip or missing:
+            commit, new_conflicts = await self._replay(snapshot, tip, missing)
+            conflicts = sorted({*conflicts, *new_conflicts})
+            await self._move_work(Snapshot(tip, commit), conflicts, missing)
+            # Markers show both sides. In a conflict without them, as in a binary file, the task's side is gone.
+            may_lose_work = snapshot.commit != snapshot.base and conflicts != await self.unresolved()
+            if may_lose_work and await self._git.is_ahead(snapshot.commit, commit):
+                await self._back_up(snapshot.commit)
         await self._set_up(tip, commit)
         return conflicts
 
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
-        conflicts = self._files.record.conflicts
-        return [path for path in conflicts if CONFLICT_MARKER.search(read_small(self.path / path) or b"")]
+        return [path for path in self._files.record.conflicts if self._files.has_markers(path)]
 
     async def remove(self) -> list[str]:
         """Delete the worktree and its branch. If that would lose uncommitted work, return its paths instead."""
@@ -161,8 +170,8 @@ class Worktree:
         if leftovers:
             return leftovers
         await files.delete()
-        await files.checkout.git.run("update-ref", "-d", f"refs/heads/{self.branch}")
-        files.save(base="", conflicts=[], state=RoundState())
+        await files.delete_refs()
+        files.save(base="", head="", restored=[], stale_manifests=[], conflicts=[], state=RoundState())
         return []
 
     async def close(self) -> None:
@@ -170,10 +179,69 @@ class Worktree:
         if not self.base:  # already removed
             return
         await self._save_work()
-        if await self._git.resolve("HEAD") == self.base:
+        if self._files.record.head == self.base:
             leftovers = await self.remove()
             if not leftovers:
                 self.save_state()  # an agent that has asked a question resumes its conversation later
+
+    async def _replay(self, snapshot: Snapshot, tip: str, restore: list[str]) -> tuple[str, list[str]]:
+        """Apply the commits of `restore` and then the snapshot to `tip`. Return a commit, and its conflicts."""
+        git = self._files.checkout.git  # in the worktree, the agent's attributes would select the merge drivers
+        base, work = snapshot
+        if work == base and not restore:
+            return tip, []
+        tree = tip
+        conflicts = []
+        parents = [tip]
+        for commit in restore:
+            merged = await cherry_pick(git, commit, f"{commit}^", tree)
+            tree = merged.tree
+            conflicts += merged.conflicts
+        if work != base and not await self._is_part_of(snapshot, restore):
+            merged = await merge(git, base, tree, work)
+            tree = merged.tree
+            conflicts += merged.conflicts
+            # The agent's commits stay in the history, unless they build on commits that have left the landing branch.
+            if not await git.is_ahead(base, tip):
+                parents = [work, tip]
+        return await git.commit(tree, f"Put the work on top of {LANDED}", *parents), conflicts
+
+    async def _is_part_of(self, snapshot: Snapshot, commits: list[str]) -> bool:
+        """Return whether the commits already have the snapshot's work, as after a crash before the clean-up."""
+        if not commits:
+            return False
+        git = self._files.checkout.git
+        other_paths = set(await git.changed_paths(snapshot.base, snapshot.commit))
+        for commit in commits:
+            other_paths.difference_update(await git.changed_paths(f"{commit}^", commit))
+        if other_paths:
+            return False
+        merged = await merge(git, snapshot.base, commits[-1], snapshot.commit)
+        return not merged.conflicts and not await git.changed_paths(commits[-1], merged.tree)
+
+    async def _move_work(self, new: Snapshot, conflicts: list[str], restored: list[str]) -> None:
+        """Check out replayed work. All that follows from the move is recorded in one write, before it begins."""
+        files = self._files
+        manifests = self._manifests_among(await self._git.changed_paths("HEAD", new.commit))
+        needs_setup = bool(manifests and self._project.setup)
+        if files.record.setup_files and not needs_setup:
+            # The move resets tracked files. If the setup has modified one, it must run again.
+            modified = await self._git.run("ls-files", "-z", "--modified")
+            needs_setup = any(files.is_from_setup(path) for path in modified.split("\0"))
+        await files.move_to(
+            new.commit,
+            base=new.base,
+            head=new.commit,
+            conflicts=conflicts,
+            restored=[*files.record.restored, *restored],
+            setup="" if needs_setup else files.record.setup,
+            stale_manifests=sorted({*self.stale_manifests, *manifests}),
+        )
+
+    def _manifests_among(self, paths: list[str]) -> list[str]:
+        """Return the paths that declare dependencies, or that the setup command names."""
+        named = named_files(self._project.setup)
+        return [path for path in paths if path in named or MANIFESTS.search(path)]
 
     def _task_files_in(self, name: str) -> list[str]:
         """Return the files and links at or below a path, except caches and the setup's output."""
@@ -182,7 +250,7 @@ class Worktree:
         paths = [path for path in paths if (self.path / path).is_symlink() or (self.path / path).is_file()]
         return [path for path in paths if not files.is_from_setup(path)]
 
-    async def _set_up(self, base: str, work: str) -> None:
+    async def _set_up(self, base: str, work: str, *, is_untouched: bool = False) -> None:
         """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
         files = self._files
         included = await files.checkout.included_files()
@@ -191,10 +259,8 @@ class Worktree:
             return
         # List the task's files first, so that they are not mistaken for the setup's output.
         task_files = files.record.task_files  # already set if the last setup was interrupted
-        may_have_work = files.record.setup or not self.is_new
-        if task_files is None and may_have_work:
-            committed = await self._git.run("diff-tree", "-r", "-z", "--name-only", base, work, "--")
-            task_files = committed.split("\0")
+        if task_files is None and not is_untouched:
+            task_files = await self._git.changed_paths(base, work)
             for name in await files.list_uncommitted():
                 task_files += self._task_files_in(name)
         try:
@@ -202,6 +268,9 @@ class Worktree:
         except SetupFailed:
             if work == base:  # otherwise the task's change may be the cause, and only the agent can fix it
                 raise
+            if not self.stale_manifests:  # no manifest is the known cause, so any dependency can be missing
+                tracked = await self._git.run("ls-files", "-z")
+                files.save(stale_manifests=self._manifests_among(tracked.split("\0")))
 
     async def _save_work(self) -> Snapshot:
         """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in.
@@ -210,22 +279,27 @@ class Worktree:
         """
         files = self._files
         await self._repair_directory()
-        head, branch_tip, merge_head = await asyncio.gather(
-            self._git.resolve("HEAD"), self._git.resolve(f"refs/heads/{self.branch}"), self._git.resolve("MERGE_HEAD")
-        )
+        names = ("HEAD", "HEAD^{tree}", f"refs/heads/{self.branch}", "MERGE_HEAD")
+        head, head_tree, branch_tip, merge_head = await self._git.resolve_all(*names)
         head = head or branch_tip or self.base
+        head_tree = head_tree or await self._git.resolve(f"{head}^{{tree}}")
         if files.record.task_files is not None:  # the setup was interrupted, and no agent has run since
             return Snapshot(self.base, head)
         if not (files.git_dir / "index").exists():
             await self._git.run("read-tree", head)
 
         parents = [head, merge_head] if merge_head else [head]
-        base = await self._find_base(parents)
-        await self._stage_files(base)
+        await self._stage_files()
+        base = self.base
+        upstreams = await self._find_upstreams(parents)
+        if upstreams != [base]:  # the agent has merged, rebased or reset
+            base = await choose_base(files.checkout.git, base, upstreams, await self._git.run("write-tree"))
+            if base not in upstreams:
+                parents.append(base)  # so that the next search finds it
         has_change = await self._unstage_foreign_files(base)
-        tree, head_tree = await asyncio.gather(self._git.run("write-tree"), self._git.resolve(f"{head}^{{tree}}"))
+        tree = await self._git.run("write-tree")
         commit = head
-        if tree != head_tree or merge_head:
+        if tree != head_tree or len(parents) > 1:
             commit = await self._git.commit(tree, "Save the work", *parents)
 
         # In the middle of a rebase or bisection, the files have only a part of the work. Abort it and start again.
@@ -238,8 +312,8 @@ class Worktree:
         has_left_branch = branch_tip and branch_tip != head
         if has_left_branch and await self._git.is_ahead(branch_tip, commit, self.base):
             await self._back_up(branch_tip)  # moving the branch would lose its commits
+        files.save(base=base, head=commit)
         await files.set_head(commit)
-        files.save(base=base)
         return Snapshot(base, commit if has_change else base)
 
     async def _repair_directory(self) -> None:
@@ -264,17 +338,16 @@ class Worktree:
                     return commit
         return ""
 
-    async def _find_base(self, parents: list[str]) -> str:
-        """Return the newest landed ancestor of `parents`. It changes if the agent merges, rebases or resets."""
-        if parents == [self.base]:
-            return self.base
+    async def _find_upstreams(self, parents: list[str]) -> list[str]:
+        """Return the newest ancestors of `parents` that are not the agent's own commits."""
+        if parents == [self._files.record.head]:
+            return [self.base]
         work = parents[0]
         if len(parents) > 1:  # an unfinished merge: a temporary commit joins both histories
             work = await self._git.commit(f"{work}^{{tree}}", "Merge", *parents)
-        landed = await self._git.resolve(f"refs/heads/{LANDED}") or self.base
-        return await self._git.run("merge-base", work, self.base, landed, codes=(0, 1)) or self.base
+        return await find_upstreams(self._files.checkout.git, self._project, self.base, work)
 
-    async def _stage_files(self, base: str) -> None:
+    async def _stage_files(self) -> None:
         """Stage the agent's files. `git add --all` is not safe, because it would run git in nested repositories."""
         listed = await self._files.list_files("--modified", "--exclude-standard")
         if conflicts := {file.path for file in listed if file.is_unmerged}:
@@ -291,7 +364,7 @@ class Worktree:
         behind_links = {file.path for file in candidates if self._files.is_behind_link(file.path)}
 
         # Writing an entry again clears its flags. An entry with mode 0 removes the path.
-        null_object = "0" * len(base)
+        null_object = "0" * len(self.base)
         entries = [f"{file.entry}\t{file.path}" for file in candidates if file.hides_changes]
         entries += [f"0 {null_object}\t{path}" for path in behind_links]
         await self._update_index("--index-info", entries)
@@ -392,13 +465,21 @@ class Worktrees:
                 raise GitError(f"{self._worktrees_dir / 'check'} is needed for the check; move it away")
             included = await self.checkout.included_files()
             digest = await files.setup_digest(self.project.setup, commit, included)
-            if digest != files.record.setup or not await _reuse(files, commit):
+            caches = BuildCaches(files)
+            is_ready = False
+            if _is_intact(files):
+                files.attach()
+                listed = await files.list_files("--directory")
+                await caches.set_aside([file.path for file in listed if file.is_untracked])
+                is_ready = digest == files.record.setup and await _reuse(files, listed, commit)
+            if not is_ready:
                 await files.delete()  # a setup would leave the packages of another commit installed
                 await files.move_to(commit, base=commit)
                 try:
                     await files.set_up(self.project, digest, included, task_files=[], on_output=lambda _: None)
                 except SetupFailed as error:
-                    return CheckResult("failed", error.command, seconds=0, output=error.output)
+                    return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+            await asyncio.to_thread(caches.put_back)
             check = self.project.check
             timeout_s = self.project.timeout_s
             return await run_shell(check, files.environment, timeout_s, files.lock, lambda _: None)
@@ -420,7 +501,7 @@ class Worktrees:
                 is_locked = try_to_lock(lock) and os.fstat(lock.fileno()).st_nlink > 0
                 record = WorktreeRecord(created_at)
                 with suppress(FileNotFoundError):
-                    record = msgspec.convert(json.loads(record_file.read_text()), WorktreeRecord)
+                    record = read_record(record_file)
                 if record.created_at != created_at:
                     yield None
                     return
@@ -443,12 +524,13 @@ class Worktrees:
         return path.exists() or bool(await self.checkout.git.resolve(f"refs/heads/{branch}"))  # noqa: ASYNC240
 
 
-async def _reuse(files: WorktreeDirectory, commit: str) -> bool:
-    """Clean the check worktree and move it to a commit. Return False if it has to be created again instead."""
-    if not (files.path / ".git").is_file() or files.path.is_symlink() or files.record.moving_to:
-        return False
-    files.attach()
-    listed = await files.list_files("--directory")
+def _is_intact(files: WorktreeDirectory) -> bool:
+    """Return whether a worktree exists, and its last move was finished."""
+    return (files.path / ".git").is_file() and not files.path.is_symlink() and not files.record.moving_to
+
+
+async def _reuse(files: WorktreeDirectory, listed: list[ListedFile], commit: str) -> bool:
+    """Delete the `listed` files of the last check, and move to a commit. Return False if that is not enough."""
 
     def delete_new_files() -> None:
         paths = [path for file in listed for path in files.walk(file.path)]

@@ -64,6 +64,7 @@ async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
 
     assert not psutil.pid_exists(int(left.output))
     assert (late.state, late.output) == ("failed", "[ClaudeBench: the time limit of 0.2 s was exceeded]")
+    assert (left.timed_out, late.timed_out) == (False, True)
 
 
 @pytest.mark.parametrize(
@@ -148,3 +149,27 @@ async def test_an_editable_installation_leads_to_the_commit(shop: Path, monkeypa
     monkeypatch.setenv("PATH", f"{venv}/bin:{os.environ['PATH']}")
 
     assert (await check(shop, "python3 -c 'import shop'")).output == "1"
+
+
+async def test_build_caches_survive_but_no_output_or_packages(shop: Path) -> None:
+    """They also survive a new setup, but not the folder of their project."""
+    commit_files(shop, {"gone/a": ""})
+    kept = [".next/cache", "src/target", "src/target/debug/.fingerprint"]
+    folders = " ".join([*kept, "src/target/debug", ".next", "out", "env", ".pytest_cache", "gone/target"])
+    tags = " ".join(f"{folder}/CACHEDIR.TAG" for folder in ("src/target", "env", ".pytest_cache", "gone/target"))
+    await check(shop, f"for d in {folders}; do mkdir -p $d; touch $d/made; done; touch {tags} env/pyvenv.cfg", "true")
+
+    for name, text in (("gone/a", None), ("Cargo.lock", "1")):
+        commit_files(shop, {name: text})
+        result = await check(shop, "find . -name made", "true")
+        assert set(result.output.split()) == {f"./{folder}/made" for folder in kept}
+
+
+async def test_a_build_cache_notices_each_step_of_a_bisection(shop: Path) -> None:
+    """That holds even for a tool that compares times in whole seconds."""
+    is_fresh = '[ "$(date -r src/shop.py +%s)" = "$(cat out/time)" ] 2> /dev/null'
+    build = "cp src/shop.py out; date -r src/shop.py +%s > out/time"
+    command = f"mkdir -p out; touch out/CACHEDIR.TAG out/time; {is_fresh} || {{ {build}; }}; cat out/shop.py"
+    for text in ("good", "bad", "good"):
+        commit_files(shop, {"src/shop.py": text})
+        assert (await check(shop, command)).output == text

@@ -16,7 +16,7 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
-from claudebench.work.model import LANDED, RoundState
+from claudebench.work.model import LANDED, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.directory import ERASER, WorktreeDirectory
@@ -90,7 +90,7 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
 
     await asyncio.wrap_future(ERASER.submit(int))
     assert not any(worktree.path.parent.iterdir())
-    assert git(shop, "branch", "--format=%(refname:short)") == "main"
+    assert git(shop, "for-each-ref", "--format=%(refname:short)") == "main"
     assert records(shop) == []
 
 
@@ -102,12 +102,21 @@ async def test_a_stored_record_keeps_its_keys(shop: Path) -> None:
     (file,) = (path for path in records(shop) if path.suffix == ".json")
     record = json.loads(file.read_text())
     assert {"own", "made", "memory"} <= record.keys()
-    record["memory"] = {"agent": "codex", "summary": "", "failures": 2, "feedback": {"files": ["\udcff"]}}
-    file.write_text(json.dumps(record))
+    old_record = {key: record[key] for key in record.keys() - {"format", "head", "restored", "stale_manifests"}}
+    feedback: Any = {"files": ["\udcff"]}
 
-    async with check_out(worktrees) as worktree:
-        assert worktree.state == RoundState(agent="codex", summary="", failures=2, feedback={"files": ["\udcff"]})
-        assert worktree.state.is_ready_to_land
+    for memory, state in (
+        ({"summary": "", "feedback": feedback, "is_landing": True}, RoundState(RoundPhase.SUBMIT, feedback=feedback)),
+        ({"summary": None, "feedback": feedback}, RoundState(RoundPhase.REPAIR, feedback=feedback)),
+        ({"agent": "codex"}, RoundState(agent="codex")),
+    ):
+        file.write_text(json.dumps({**old_record, "memory": memory}))
+        async with check_out(worktrees) as worktree:
+            assert (worktree.state, await changes(worktree)) == (state, ["A new"])
+            worktree.state.summary = "In the new format, a summary implies no phase."
+            worktree.save_state()
+        async with check_out(worktrees) as worktree:
+            assert worktree.state.phase == state.phase
 
 
 async def test_the_state_outlasts_an_empty_worktree(shop: Path) -> None:
@@ -504,3 +513,116 @@ async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, 
     assert (git(shop, "diff", "--name-only", "main", failed["branch"]), empty, landed) == ("new", None, None)
     assert f"{kept['path']} is kept, because it has reports/" in done.out
     assert (shop / kept["path"] / "reports" / "audit.md").exists()
+
+
+def rewrite(shop: Path, files: dict[str, str | None]) -> str:
+    """Replace all landed work by one commit."""
+    git(shop, "branch", "--force", LANDED, "main")
+    return land(shop, files)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "true",
+        f"git merge -q --no-edit {LANDED}",
+        f"git merge -q --no-commit {LANDED}",
+        f"git rebase -q {LANDED}",
+        f"git rebase -q --onto {LANDED} HEAD^",
+        f"git reset -q --hard {LANDED}; echo mine > new",
+        f"git reset -q --soft {LANDED}",
+        "git merge -q --no-edit main",
+        "git rebase -q main",
+        "git reset -q --soft HEAD^; git commit -q --amend --no-edit",
+    ],
+)
+async def test_a_rewritten_landing_branch_is_no_part_of_the_change(shop: Path, script: str) -> None:
+    """Whatever the agent does with git, its change neither brings dropped work back nor reverts anything."""
+    start = land(shop, {"dropped": "1\n"})
+    async with (await open_worktrees(shop)).check_out(TASK, start) as worktree:
+        commit_files(shop, {"by-user": "2\n"})
+        rewrite(shop, {"dropped-later": "3\n"})
+        act(worktree, f"echo mine > new; git add new; git commit -qm mine; {script}")
+        tip = rewrite(shop, {"other": "4\n"})
+
+        assert await changes(worktree) == ["A new"]
+        act(worktree, "git commit -q --allow-empty -m more")
+        assert await worktree.update(tip) == []
+        assert (await changes(worktree), worktree.base) == (["A new"], tip)
+
+
+async def test_the_base_survives_garbage_collection(shop: Path) -> None:
+    """It is still needed when neither the landing branch nor the task's branch contains it."""
+    async with (await open_worktrees(shop)).check_out(TASK, land(shop, {"dropped": "1\n"})) as worktree:
+        rewrite(shop, {"other": ""})
+        act(worktree, "touch new; git commit -q --amend -m mine; git reflog expire --expire=now --all; git prune")
+        assert await changes(worktree) == ["A new"]
+
+
+async def test_an_evicted_change_is_restored_once_below_its_correction(
+    shop: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Neither a kill during the move nor a later call applies it again."""
+    kill_before_cleanup(monkeypatch)
+    land(shop, {"dropped": "0\n"})
+    evicted = [land(shop, {"first": "1\n"}), land(shop, {"second": "2\n"})]
+    tip = rewrite(shop, {"other": ""})
+    worktrees = await open_worktrees(shop)
+
+    async def die(files: WorktreeDirectory, _commit: str) -> None:
+        if files.record.moving_to:
+            raise InterruptedError
+
+    async with worktrees.check_out(TASK, evicted[-1]) as worktree:
+        act(worktree, "echo corrected > first")
+        assert not worktree.has_restored(evicted)
+        with monkeypatch.context() as patch:
+            patch.setattr(WorktreeDirectory, "set_head", die)
+            with pytest.raises(InterruptedError):
+                await worktree.update(tip, evicted)
+
+    async with worktrees.check_out(TASK, tip) as worktree:
+        assert worktree.has_restored(evicted)
+        act(worktree, "grep -q corrected first; rm second")
+        assert await worktree.update(land(shop, {"newer": ""}), evicted) == []
+        assert await changes(worktree) == ["A first"]
+
+
+@pytest.mark.parametrize("script", ["true", "echo mine > a"])
+async def test_a_restored_conflict_has_one_set_of_markers(shop: Path, script: str) -> None:
+    """That holds for a new worktree, and for one that still has the same work."""
+    evicted = [land(shop, {"a": "mine\n"})]
+    tip = rewrite(shop, {"a": "theirs\n"})
+    async with check_out(await open_worktrees(shop)) as worktree:
+        act(worktree, script)
+
+        assert await worktree.update(tip, evicted) == await worktree.update(tip, evicted) == ["a"]
+        assert (worktree.path / "a").read_text().count("<<<<<<<") == 1
+
+
+async def test_a_restored_change_gets_its_dependencies(shop: Path) -> None:
+    """The setup runs again, although the landed manifests are the same."""
+    evicted = [land(shop, {"uv.lock": "mine\n"})]
+    async with check_out(await open_worktrees(shop, "cat uv.lock > installed || true")) as worktree:
+        await worktree.update(worktree.base, evicted)
+
+        assert ((worktree.path / "installed").read_text(), worktree.stale_manifests) == ("mine\n", [])
+        assert await changes(worktree) == ["A uv.lock"]
+
+
+@pytest.mark.parametrize(
+    ("setup", "script"), [("", "touch new"), ("! grep theirs *.lock", "touch new"), ("true", "echo mine > uv.lock")]
+)
+async def test_dependencies_that_were_not_installed_are_reported(shop: Path, setup: str, script: str) -> None:
+    """The causes are no setup, a failed setup, and markers. A later attempt still finds the report."""
+    worktrees = await open_worktrees(shop, setup)
+    async with check_out(worktrees) as worktree:
+        act(worktree, script)
+        await worktree.update(land(shop, {"other": "1"}))
+        assert worktree.stale_manifests == []
+        await worktree.update(land(shop, {"uv.lock": "theirs\n"}))
+
+    async with check_out(worktrees) as worktree:
+        assert worktree.stale_manifests == ["uv.lock"]
+        worktree.clear_stale_manifests()
+        assert worktree.stale_manifests == []
