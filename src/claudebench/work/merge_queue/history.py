@@ -1,276 +1,212 @@
-"""Reads the commits of the landing branch, and finds out which of them the target already has.
+"""Reads a series from git, and writes the commit messages that identify its changes.
 
-Ancestry is not enough for that, because the user can rebase, squash or drop commits. So:
+A task's commit ends with two trailers, which name the task, the change and its revision:
 
-- Each of our commits has a unique *mark* in the trailer `Task-Mark`. It starts with the id of the first parent, which
-  distinguishes the original from a copy that a rebase or a squash merge has made.
-- A copy with another message has no mark. It is recognised by its changed lines.
-- A commit is *settled* once the target has a copy of it, or has dropped it. The next merge of the target into the
-  landing branch lists it as `Task-Settled`, so that it is never examined again.
+    Task: t-3
+    Task-Change: 9f2c41d07be3.2
+
+Any other commit is a change without a task. Its id comes from its author, date and message, which a replay keeps.
 """
 
 from __future__ import annotations
 
-import asyncio
-import os
+import hashlib
+import json
 import re
-from collections import Counter, defaultdict
-from dataclasses import dataclass
-from itertools import accumulate
+import textwrap
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.work.change import CHANGE_ID_LENGTH
+from claudebench.work.merge_queue import takeover
+from claudebench.work.merge_queue.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
+from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import LANDED, SUMMARY_BYTES_MAX, fit
+
 if TYPE_CHECKING:
-    from claudebench.work.git import Git, MergedTree
+    from collections.abc import Iterable, Sequence
 
-MARK_LENGTH = 12  # characters of the parent's id with which a mark starts
-COPIES_MAX = 1000  # new commits of the target that are searched for copies
-PATCH_BYTES_MAX = 16_000_000  # read in that search
-TRAILER = re.compile(r"^(Task(?:-\w+)?): (.*)$", re.MULTILINE)
-MARK = re.compile(r"^ *Task-Mark: (\w+)", re.MULTILINE)  # `git merge --squash` indents the messages
-SIGNS = {"+": 1, "new mode": 1, "new file mode": 1, "-": -1, "old mode": -1, "deleted file mode": -1}
-CHANGED_LINE = re.compile(rf"^({'|'.join(map(re.escape, SIGNS))})(.*)", re.MULTILINE)
+    from claudebench.work.git import Git
 
-
-@dataclass(slots=True)
-class LoggedCommit:
-    """A commit. `trailers` is empty unless it is one of ours, or a copy of exactly one."""
-
-    id: str
-    tree: str
-    parents: list[str]
-    message: str
-    marks: list[str]
-    trailers: dict[str, str]
-
-    @property
-    def is_original(self) -> bool:
-        """Whether the merge queue created this very commit. A copy has another parent than its mark names."""
-        if len(self.marks) != 1 or not self.parents:
-            return False
-        return self.marks[0].startswith(self.parents[0][:MARK_LENGTH])
-
-    @property
-    def is_merge(self) -> bool:
-        """Whether it has several parents."""
-        return len(self.parents) > 1
-
-    @property
-    def lands_task(self) -> bool:
-        """Whether it is a task's change."""
-        return "Task" in self.trailers and "Task-Created" in self.trailers
-
-    @property
-    def reverts_task(self) -> bool:
-        """Whether it reverts a rejected task. `Task-Reverts` then has the mark of the reverted commit."""
-        return "Task-Rejected" in self.trailers and "Task-Reverts" in self.trailers
-
-    @property
-    def subject(self) -> str:
-        """The first line of the message."""
-        return self.message.partition("\n")[0]
+SUBJECT_MAX = 72
+SERIES_MAX = 1000  # commits
+BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series
+COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+TASK_ID = re.compile(r"t-[0-9]{1,18}")
+REVISION = re.compile(rf"([0-9a-f]{{{CHANGE_ID_LENGTH}}})\.([1-9][0-9]{{0,5}})")
+QUOTED_REVISION = re.compile(rf"^[ \t*>-]*Task-Change: {REVISION.pattern}[ \t\r]*$", re.MULTILINE)
 
 
-class Comparison(NamedTuple):
-    """The landing branch, compared with the target. Lists begin with the oldest commit.
+@dataclass(frozen=True, slots=True)
+class SeriesCommit(LoggedCommit):
+    """A commit of a change. `task_id` is '' if it belongs to no task. A replay must use `message` and `author`."""
 
-    Args:
-        merged: the merge of both, or None if the landing branch is up to date with the target.
-        pending: the commits that the target lacks, without merges.
-        settled: commits that the target has as a copy or has dropped, and that no merge lists yet.
-        can_fast_forward: whether a fast-forward would bring no copied or dropped commit into the target's history.
+    change_id: str
+    revision: int
+    task_id: str
+
+
+class BranchContent(NamedTuple):
+    """The series on a branch, oldest commit first.
+
+    `is_linear` is false if the branch also has commits that a rebuild discards, such as merges.
     """
 
-    merged: MergedTree | None
-    pending: list[LoggedCommit]
-    settled: list[str]
-    can_fast_forward: bool
+    commits: list[SeriesCommit]
+    is_linear: bool
 
 
-async def log(git: Git, *arguments: str) -> list[LoggedCommit]:
-    """Return the commits that `git rev-list` selects."""
-    options = ("--no-commit-header", "--encoding=UTF-8", "--format=%x00%H %T %P%n%B")
-    commits = []
-    output = await git.run("rev-list", *options, *arguments, "--")
-    for entry in output.split("\0")[1:]:
-        header, _, message = entry.partition("\n")
-        commit_id, tree, *parents = header.split()
-        marks = MARK.findall(message)
-        trailers = dict(TRAILER.findall(message)) if len(marks) == 1 else {}
-        commits.append(LoggedCommit(commit_id, tree, parents, message.strip(), marks, trailers))
-    return commits
+def write_message(text: str, summary: str, task_id: str, change_id: str, revision: int) -> str:
+    """Return a revision's commit message: the task's first line, the agent's summary, and the trailers."""
+    description = f"{_subject(text) or task_id}\n\n{_sanitise(summary)}".strip()
+    return f"{description}\n\nTask: {task_id}\nTask-Change: {change_id}.{revision}"
 
 
-def unreverted(commits: list[LoggedCommit]) -> list[LoggedCommit]:
-    """Return the commits of tasks that none of `commits` reverts."""
-    reverted_marks = {commit.trailers.get("Task-Reverts") for commit in commits}
-    return [commit for commit in commits if commit.lands_task and commit.marks[0] not in reverted_marks]
+def read_summary(message: str) -> str:
+    """Return the paragraphs between a message's subject and our trailers."""
+    paragraphs = message.strip().split("\n\n")[1:]
+    if paragraphs and re.match(r"Task(-\w+)?: ", paragraphs[-1]):
+        paragraphs.pop()
+    return fit("\n\n".join(paragraphs), SUMMARY_BYTES_MAX)
 
 
-async def compare(git: Git, tip: str, target: str, target_ref: str) -> Comparison:
-    """Compare the landing branch at `tip` with the target, and compute their merge. No branch changes."""
-    # `base` is where the target was when it was last merged. It may have advanced or been rewritten since.
-    ahead = await log(git, "--topo-order", tip, f"^{target}")
-    base = await _last_merged_target(git, ahead, target_ref)
-    if not base:
-        base = await git.run("merge-base", tip, target)
-    since_base = ahead if base == target else await log(git, "--topo-order", tip, f"^{base}")
-    ahead_ids = _ids(ahead)
-    since_base_ids = _ids(since_base)
-    dropped = [commit for commit in ahead if commit.id not in since_base_ids]  # the target had them at `base`
-
-    history = [*reversed(dropped), *reversed(since_base)]
-    already_settled = _settled_ids(history)
-    candidates = [commit for commit in history if len(commit.parents) == 1 and commit.id not in already_settled]
-    can_fast_forward = already_settled.isdisjoint(ahead_ids)
-    if base == target:
-        return Comparison(merged=None, pending=candidates, settled=[], can_fast_forward=can_fast_forward)
-
-    # A user's commit that the target has dropped leaves the landing branch too. A task's commit is pending again.
-    discarded_ids = {commit.id for commit in dropped if not commit.marks}
-    missing = [commit for commit in candidates if commit.id in ahead_ids and commit.id not in discarded_ids]
-    new_in_target = await log(git, "--reverse", "--no-merges", target, f"^{tip}")
-    pending = await _without_copies(git, missing, new_in_target)
-    done_ids = _ids(candidates) - _ids(pending)
-
-    merge_base = await _build_merge_base(git, base, since_base, done_ids, pending)
-    merged, target_tree = await asyncio.gather(git.merge(merge_base, target, tip), git.resolve(f"{target}^{{tree}}"))
-    if merged.tree == target_tree and not merged.conflicts:  # the merge adds nothing, so the target has all the work
-        done_ids |= _ids(unreverted(pending))
-    settled = [commit.id for commit in candidates if commit.id in done_ids and commit.id in ahead_ids]
-    pending = [commit for commit in pending if commit.id not in done_ids]
-    return Comparison(merged, pending, settled, can_fast_forward=can_fast_forward and not settled)
+async def read_commits(git: Git, ids: Iterable[str]) -> list[SeriesCommit]:
+    """Return commits in the given order. An id is skipped unless this clone has it as a commit with one parent."""
+    commits = await _look_up(git, ids)
+    return await _identify_all(git, [commit for commit in commits if commit.has_one_parent])
 
 
-def _ids(commits: list[LoggedCommit]) -> set[str]:
+async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: Iterable[str]) -> BranchContent:
+    """Return the commits of `tip` that are no ancestors of `target`.
+
+    If the target was rewritten, its former commits are left out, except those of tasks. They are recognised by the
+    reflog of `target_ref` and by `bases`, the target commits that the series was built on.
+
+    Raises:
+        MergeQueuePaused: the series has more than `SERIES_MAX` commits.
+    """
+    options = ("--topo-order", "--reverse", f"--max-count={BRANCH_COMMITS_MAX}")
+    ahead = await read_log(git, [tip, f"^{target}"], *options)
+    kept = ahead
+    if not all(map(_is_task_work, ahead)):
+        former_ids = await _find_former_commits(git, tip, target, target_ref, [*bases, *takeover.find_bases(ahead)])
+        kept = [commit for commit in ahead if commit.id not in former_ids or _is_task_work(commit)]
+
+    settled_ids = takeover.find_settled(ahead)
+    commits = [commit for commit in kept if commit.has_one_parent and commit.id not in settled_ids]
+    if len(commits) > SERIES_MAX or len(ahead) == BRANCH_COMMITS_MAX:
+        raise MergeQueuePaused(
+            f"{LANDED} has more than {SERIES_MAX} commits that {target_ref} lacks. Check that the project has the "
+            f"right target. If it has, merge {LANDED} into it yourself, or rename that branch to start a new series."
+        )
+    commits = await _without_reverted(git, commits, target)
+    return BranchContent(await _identify_all(git, commits), is_linear=len(commits) == len(kept))
+
+
+async def read_merged_revisions(git: Git, target: str) -> dict[str, int]:
+    """Return the highest revision of each change that the target's latest messages name, newest change first."""
+    # With `--grep`, the limit would count only matches, and git could walk the whole history.
+    options = (f"--max-count={TARGET_COMMITS_MAX}", "--encoding=UTF-8", "--format=%B")
+    messages = await git.run("rev-list", *options, target, "--")
+    revisions: dict[str, int] = {}
+    for change_id, revision in QUOTED_REVISION.findall(messages):
+        revisions[change_id] = max(int(revision), revisions.get(change_id, 0))
+    return revisions
+
+
+async def patch_digests(git: Git, commits: Sequence[LoggedCommit]) -> dict[str, str]:
+    """Return a SHA-256 digest of each commit's paths, modes and changed lines, by commit id.
+
+    Line numbers and context play no part, so a digest survives a replay. Blob ids take the place of the lines in a
+    binary file, and in a commit that is too large to read.
+    """
+    digests: list[str] = []
+    while unread := commits[len(digests) :]:
+        if patches := await read_patches(git, unread):
+            digests += map(_digest, patches)
+        else:
+            blob_ids = await git.run("diff-tree", *DIFF_OPTIONS, "--raw", "-z", unread[0].parent, unread[0].id, "--")
+            digests.append(_digest(blob_ids))
+    return {commit.id: digest for commit, digest in zip(commits, digests, strict=True)}
+
+
+async def _look_up(git: Git, ids: Iterable[str]) -> list[LoggedCommit]:
+    valid_ids = list(dict.fromkeys(filter(COMMIT_ID.fullmatch, ids)))
+    if not valid_ids:
+        return []
+    found = {commit.id: commit for commit in await read_log(git, valid_ids, "--no-walk", "--ignore-missing")}
+    return [found[commit_id] for commit_id in valid_ids if commit_id in found]
+
+
+async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str, bases: list[str]) -> set[str]:
+    """Return the ids of the commits that the target once had, and has no longer."""
+    fork_point = await git.run("merge-base", "--fork-point", "--end-of-options", target_ref, tip, codes=(0, 1, 128))
+    former_tips = filter(COMMIT_ID.fullmatch, [*bases, fork_point])
+    commits = await read_log(git, [*former_tips, f"^{target}"], "--ignore-missing", f"--max-count={BRANCH_COMMITS_MAX}")
     return {commit.id for commit in commits}
 
 
-def _settled_ids(commits: list[LoggedCommit]) -> set[str]:
-    """Return the commit ids that the merges among `commits` list as `Task-Settled`."""
-    settled: set[str] = set()
-    for commit in commits:
-        if commit.is_merge:
-            settled.update(value for key, value in TRAILER.findall(commit.message) if key == "Task-Settled")
-    return settled
-
-
-async def _last_merged_target(git: Git, ahead: list[LoggedCommit], target_ref: str) -> str:
-    """Return the target's commit that was last merged into the landing branch, or '' to use git's merge base.
-
-    `ahead` has the commits of the landing branch that the target lacks, newest first.
-    """
-    if not ahead:
-        return ""
-    recent = ahead[: _first_merge_index(ahead) + 1]  # back to the latest merge, inclusive
-    if not all(commit.is_original for commit in recent):
-        # The user made one of them. The target's reflog shows whether it was once on the target.
-        fork_point = await git.run("merge-base", "--fork-point", target_ref, recent[0].id, codes=(0, 1))
-        if fork_point in _ids(recent):
-            return fork_point
-    oldest = recent[-1]
-    if oldest.is_merge and oldest.is_original:
-        return oldest.parents[0]  # our merges have the target as their first parent
-    return ""
-
-
-def _first_merge_index(commits: list[LoggedCommit]) -> int:
-    """Return the index of the first merge commit, or the length of the list if it has none."""
-    return next((index for index, commit in enumerate(commits) if commit.is_merge), len(commits))
-
-
-async def _build_merge_base(
-    git: Git, base: str, since_base: list[LoggedCommit], done_ids: set[str], pending: list[LoggedCommit]
-) -> str:
-    """Return a synthetic merge base: `base` plus the commits that are no longer pending, minus the pending ones.
-
-    Against this base, the landing branch differs only by its pending work. So a merge neither repeats a change that
-    the target has as a copy, nor loses a task that the target has dropped. `since_base` starts with the newest commit.
-    """
-    since_base_ids = _ids(since_base)
-    merge_index = _first_merge_index(since_base)
-    before_merge_ids = _ids(since_base[merge_index + 1 :])
-    if before_merge_ids & done_ids and before_merge_ids.isdisjoint(_ids(pending)):
-        # The target has all the work before the latest merge. Start at that merge, which may resolve a conflict.
-        base = since_base[merge_index].id
-        since_base = since_base[:merge_index]
-
-    # A step (old, new) applies the difference between two commits. Steps (a, b) and (b, c) are joined into (a, c).
-    removals = [(commit.id, commit.parents[0]) for commit in reversed(pending) if commit.id not in since_base_ids]
-    additions = [(commit.parents[0], commit.id) for commit in reversed(since_base) if commit.id in done_ids]
-    start_by_end: dict[str, str] = {}
-    for old, new in removals + additions:
-        start_by_end[new] = start_by_end.pop(old, old)
-
-    for end, start in start_by_end.items():
-        if base == start:
-            base = end
-            continue
-        merged = await git.merge(start, base, end)
-        if not merged.conflicts:
-            base = await git.commit(merged.tree, "base")
-    return base
-
-
-async def _without_copies(
-    git: Git, commits: list[LoggedCommit], new_in_target: list[LoggedCommit]
-) -> list[LoggedCommit]:
-    """Return the commits of which the target has no copy. Copies are matched by mark first, then by fingerprint."""
-    target_marks = {mark for commit in new_in_target for mark in commit.marks}
-    commits = [commit for commit in commits if not commit.marks or not target_marks.issuperset(commit.marks)]
-    unmarked = [commit for commit in new_in_target if not commit.marks][:COPIES_MAX]
-    if not commits or not unmarked:
+async def _without_reverted(git: Git, commits: list[LoggedCommit], target: str) -> list[LoggedCommit]:
+    """Leave out the reverted commits of an old branch. A revert stays only if the target still needs it."""
+    reverts = takeover.find_reverts(commits)
+    if not reverts:
         return commits
-
-    ours, theirs = await asyncio.gather(_fingerprints(git, commits), _fingerprints(git, unmarked))
-    our_files = {file for by_file in ours.values() for file in by_file}
-    totals = {commit.id: ours[commit.id].total() for commit in commits}
-    unmatched = {commit_id: total for commit_id, total in totals.items() if total}  # an empty commit matches nothing
-    copied_ids = set()
-    for by_file in theirs.values():
-        fingerprint = sum(by_file[file] for file in by_file.keys() & our_files)  # a copy may also change other files
-        if fingerprint:
-            for commit_id in _find_originals(fingerprint, unmatched):
-                del unmatched[commit_id]
-                copied_ids.add(commit_id)
-    return [commit for commit in commits if commit.id not in copied_ids]
+    merged = await find_merged(git, commits, target)
+    in_target = merged.certain | merged.probable
+    left_out = set(reverts)
+    for reverted_id, revert_id in reverts.items():
+        if reverted_id not in in_target or revert_id in merged.certain:
+            left_out.add(revert_id)
+    return [commit for commit in commits if commit.id not in left_out]
 
 
-def _find_originals(fingerprint: int, candidates: dict[str, int]) -> list[str]:
-    """Return the ids of the commits that were copied into a commit with this fingerprint.
-
-    `candidates` maps ids to fingerprints, oldest first. A copy is a squash of the oldest ones, or a cherry-pick of one.
-    """
-    squashed_count = 0
-    for length, running_total in enumerate(accumulate(candidates.values()), start=1):
-        if running_total == fingerprint:
-            squashed_count = length
-    if squashed_count:
-        return list(candidates)[:squashed_count]
-    for commit_id, candidate in candidates.items():
-        if candidate == fingerprint:
-            return [commit_id]
-    return []
+def _is_task_work(commit: LoggedCommit) -> bool:
+    return commit.has_one_parent and (bool(_identify(commit).task_id) or takeover.is_revert(commit))
 
 
-async def _fingerprints(git: Git, commits: list[LoggedCommit]) -> dict[str, Counter[str]]:
-    """Return a fingerprint for each commit and file: the hashes of added lines, minus the hashes of deleted lines.
+async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCommit]:
+    """Assign commits to changes, so that no two have the same change id and revision."""
+    identified = [_identify(commit) for commit in commits]
+    # A duplicate must stay one when its parent, the original, is merged or is not requested.
+    parent_ids = {commit.parent for commit in identified if not commit.task_id} - {commit.id for commit in commits}
+    parents = map(_identify, await _look_up(git, parent_ids))
+    taken = {(parent.change_id, parent.revision) for parent in parents if not parent.task_id}
+    series = []
+    for commit in identified:
+        unique = commit
+        if (commit.change_id, commit.revision) in taken:
+            # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
+            unique = _identify(replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip()))
+        taken.add((unique.change_id, unique.revision))
+        series.append(unique)
+    return series
 
-    Line numbers and context play no part. So a fingerprint survives a rebase, and the fingerprints of several commits
-    add up to the fingerprint of their squash.
-    """
-    options = ("--stdin", "-p", "-U0", "--full-index", "--no-renames", "--format=%x00%H")
-    commit_ids = "".join(f"{commit.id}\n" for commit in commits)
-    patches = await git.run("diff-tree", *options, stdin=os.fsencode(commit_ids), bytes_max=PATCH_BYTES_MAX)
-    fingerprints: dict[str, Counter[str]] = defaultdict(Counter)
-    for patch in f"\n{patches}".split("\n\0")[1:]:
-        commit_id, *file_patches = patch.split("\ndiff --git ")
-        for file_patch in file_patches:
-            # The `---` and `+++` header lines would look like changed lines.
-            without_names = re.sub(r"\n--- .*\n\+\+\+ .*", "", file_patch, count=1)
-            file, _, body = without_names.partition("\n")
-            lines = CHANGED_LINE.findall(body)
-            if binary := re.search(r"^index (\w+)\.\.(\w+).*\nBinary files", body, re.MULTILINE):
-                old_blob, new_blob = binary.groups()
-                lines += [("-", old_blob), ("+", new_blob)]
-            fingerprints[commit_id.strip()][file] = sum(SIGNS[sign] * hash(file + line) for sign, line in lines)
-    return fingerprints
+
+def _identify(commit: LoggedCommit) -> SeriesCommit:
+    fields = (commit.id, commit.parent, commit.tree, commit.message, commit.author)
+    task_id = commit.trailer("Task")
+    if TASK_ID.fullmatch(task_id):
+        if trailer := REVISION.fullmatch(commit.trailer("Task-Change")):
+            return SeriesCommit(*fields, change_id=trailer[1], revision=int(trailer[2]), task_id=task_id)
+        if change_id := takeover.read_change_id(commit):
+            return SeriesCommit(*fields, change_id=change_id, revision=1, task_id=task_id)
+    # The author's name is left out, because git trims its punctuation in a replay.
+    digest = _digest([commit.author["GIT_AUTHOR_EMAIL"], commit.author["GIT_AUTHOR_DATE"], commit.message])
+    return SeriesCommit(*fields, change_id=digest[:CHANGE_ID_LENGTH], revision=1, task_id="")
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(json.dumps(value).encode()).hexdigest()
+
+
+def _sanitise(text: str) -> str:
+    """Return a bounded text without control characters, and without anything that looks like one of our trailers."""
+    text = re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", "", fit(text, SUMMARY_BYTES_MAX))
+    return re.sub(r"\b(Task(?:-\w+)?):", r"\1 -", text).strip()
+
+
+def _subject(text: str) -> str:
+    """Return the first line of a text, shortened to a commit subject."""
+    line = " ".join(_sanitise(text).partition("\n")[0].split())
+    return line if len(line) <= SUBJECT_MAX else f"{textwrap.wrap(line, SUBJECT_MAX - 3)[0]}..."
