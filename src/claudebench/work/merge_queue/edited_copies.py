@@ -18,9 +18,11 @@ from claudebench.work.merge_queue.commit_log import creates_file
 if TYPE_CHECKING:
     from claudebench.work.merge_queue.commit_log import Patch
 
-SHARE_MIN = 0.8  # "nearly all", as a share of the characters
-INEXACT_LENGTH_MIN = 8  # a shorter line must match exactly
+SHARE_MIN = 0.9  # "nearly all", as a share of the characters
+INEXACT_LENGTH_MIN = 4  # a shorter line must match exactly
+WORD = re.compile(r"[^\W\d_]{3,}")  # a shorter word with another letter is another word
 COMPARISONS_MAX = 3_000_000  # of two lines; the search ends there
+LINE_LENGTH = 100  # a longer line counts as several comparisons
 TOKEN = re.compile(r"""\w+|[^\w\s'"`,;(){}\\]""")  # without the characters that formatters add and remove
 
 
@@ -60,13 +62,28 @@ class CopySearch:
     def __init__(self, series: list[NormalisedPatch]) -> None:
         self._series = series
         self._series_lines = {line for patch in series for line in patch.added}
+        self._cleanups = {
+            index: set(patch.removed)
+            for index, patch in enumerate(series)
+            if patch.removed and not patch.added and self._series_lines.issuperset(patch.removed)
+        }
         self._comparisons = 0
 
     def find_in(self, theirs: NormalisedPatch) -> set[int]:
         """Return the indexes of the patches of which `theirs` has a copy."""
+        # A squash has no trace of a patch that only deletes lines of earlier patches, nor of those lines.
+        cleanups = {index: lines for index, lines in self._cleanups.items() if lines.isdisjoint(theirs.added)}
+        deleted = {line for lines in cleanups.values() for line in lines}
+        found = self._assign_lines(theirs, deleted)
+        copied_lines = {line for index in found for line in self._series[index].added}
+        return found | {index for index, lines in cleanups.items() if lines <= copied_lines}
+
+    def _assign_lines(self, theirs: NormalisedPatch, deleted: set[FileLine]) -> set[int]:
+        """Give their lines to our patches, the best match first, and return the indexes of those that get enough."""
         shares = {
-            index: self._match(ours, theirs, used=Counter(), rewritten=set())[0]
+            index: self._match(ours, theirs, used=Counter(), rewritten=deleted)[0]
             for index, ours in enumerate(self._series)
+            if not ours.added or not deleted.issuperset(ours.added)
         }
         best_first = sorted((index for index in shares if shares[index] >= SHARE_MIN), key=lambda index: -shares[index])
         if not best_first:
@@ -75,9 +92,9 @@ class CopySearch:
         found = set()
         used: Counter[FileLine] = Counter()
         # A squash lacks the lines that its later commits rewrote. So the other patches get a second try, newest first.
-        rewritten: set[FileLine] = set()
+        rewritten = set(deleted)
         for index in [*best_first, *reversed(range(max(best_first)))]:
-            if index in found:
+            if index in found or index not in shares:
                 continue
             ours = self._series[index]
             share, lines = self._match(ours, theirs, used, rewritten)
@@ -106,13 +123,14 @@ class CopySearch:
         if not ours.added:
             # Editing a line also removes it, but puts another in its place.
             replacements = sum(len(text) for file in ours.new_lines for text in theirs.new_lines.get(file, []))
-            return float(replacements < (1 - SHARE_MIN) * _size(removed) / 2), lines
+            return float(replacements < (1 - SHARE_MIN) * _size(removed)), lines
 
-        size = _size(ours.added)
+        added = Counter({line: count for line, count in ours.added.items() if line not in rewritten})
+        if not added:
+            return 1, lines
+        size = _size(added)
         missing = 0
-        for line, count in ours.added.items():
-            if line in rewritten:
-                continue
+        for line, count in added.items():
             copy, available = self._find_line(line, ours, theirs)
             matched = max(0, min(count, available - used[copy] - lines[copy]))
             lines[copy] += matched
@@ -127,7 +145,7 @@ class CopySearch:
             return line, theirs.added[line]
         new_lines = theirs.new_lines[line.file]
         old_lines = theirs.old_lines[line.file]
-        self._comparisons += len(new_lines) + len(old_lines)
+        self._comparisons += sum(1 + len(text) // LINE_LENGTH for text in (*new_lines, *old_lines))
         if len(line.text) < INEXACT_LENGTH_MIN:
             return line, 0
 
@@ -169,8 +187,10 @@ def _count_rewrapped(text: str, lines: list[str]) -> int:
 
 
 def _is_spelling_fix(old: str, new: str) -> bool:
-    """Return whether two lines differ in one character, or in the order of two. Another digit is no spelling fix."""
-    if abs(len(old) - len(new)) > len(" ."):
+    """Return whether two lines differ only in one letter of a word, in the order of two, or in a full stop."""
+    if old.removesuffix(" .") == new.removesuffix(" ."):
+        return True
+    if abs(len(old) - len(new)) > 1:
         return False
     start = len(commonprefix([old, new]))  # noqa: RUF071 - not paths
     end = len(commonprefix([old[start:][::-1], new[start:][::-1]]))  # noqa: RUF071 - not paths
@@ -178,4 +198,6 @@ def _is_spelling_fix(old: str, new: str) -> bool:
     after = new[start : len(new) - end].strip()
     is_swap = len(before) == len("ab") and before == after[::-1]
     is_small = is_swap or max(len(before), len(after)) <= 1
-    return is_small and not any(map(str.isdigit, before + after))
+    if not is_small or not all(map(str.isalpha, before + after)):
+        return False
+    return any(word.start() <= start <= word.end() for line in (old, new) for word in WORD.finditer(line))

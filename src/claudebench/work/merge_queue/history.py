@@ -167,13 +167,12 @@ def _is_task_work(commit: LoggedCommit) -> bool:
 
 async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCommit]:
     """Assign commits to changes, so that no two have the same change id and revision."""
-    identified = [_identify(commit) for commit in commits]
     # A duplicate must stay one when its parent, the original, is merged or is not requested.
-    parent_ids = {commit.parent for commit in identified if not commit.task_id} - {commit.id for commit in commits}
+    parent_ids = {commit.parent for commit in commits} - {commit.id for commit in commits}
     parents = map(_identify, await _look_up(git, parent_ids))
-    taken = {(parent.change_id, parent.revision) for parent in parents if not parent.task_id}
+    taken = {(parent.change_id, parent.revision) for parent in parents}
     series = []
-    for commit in identified:
+    for commit in map(_identify, commits):
         unique = commit
         if (commit.change_id, commit.revision) in taken:
             # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
