@@ -49,6 +49,11 @@ class LineEdit(NamedTuple):
         """The edit that undoes this one."""
         return LineEdit(self.file, self.text, not self.is_addition)
 
+    @property
+    def has_words(self) -> bool:
+        """Whether the line is more than space and punctuation, which unrelated changes often share."""
+        return any(map(str.isalnum, self.text))
+
 
 async def find_merged(git: Git, commits: Sequence[LoggedCommit], target: str) -> MergedCommits:
     """Return the commits that the target has. `commits` are in the order of their series, and may have gaps."""
@@ -88,6 +93,8 @@ async def _compare_content(
     whole_target = replace(target_commits[-1], parent=commits[0].parent)
     versions = [whole_target, *(commit for commit in target_commits if commit.parent and commit != whole_target)]
     ours, theirs = await asyncio.gather(read_patches(git, commits), read_patches(git, versions, paths))
+    if not theirs:
+        return  # too large to compare
     target = TargetVersions(git, versions, theirs)
 
     prefix = await _find_merged_prefix(git, commits, ours, target)
@@ -103,7 +110,7 @@ async def _compare_content(
         edits = _net_edits(patch)
         has_copy = index in copied_indexes
         # A commit that undoes an unmerged one changes nothing on the target, but the series still needs it.
-        is_needed = any(edit.opposite in unmerged_edits for edit in edits if any(map(str.isalnum, edit.text)))
+        is_needed = any(edit.opposite in unmerged_edits for edit in edits if edit.has_words)
         is_candidate = not is_needed and (has_copy or target.has_edits(edits))
         if is_candidate and await target.contains(commit.parent, commit.id, edits):
             merged.certain.add(commit.id)
@@ -119,6 +126,8 @@ class TargetVersions:
     def __init__(self, git: Git, commits: list[LoggedCommit], patches: list[Patch]) -> None:
         self._git = git
         self._commits = commits
+        self.current_edits: Counter[LineEdit] = Counter()  # since the series' base
+        _accumulate(self.current_edits, patches[0])
         self._indexes_by_edit: dict[LineEdit, list[int]] = {}
         for index, patch in enumerate(patches):
             for edit in set(_list_edits(patch)):
@@ -160,11 +169,15 @@ async def _find_merged_prefix(
     """Return the longest prefix of the series that the target contains as a whole."""
     lengths = []
     total: Counter[LineEdit] = Counter()
+    undone: set[LineEdit] = set()
     earlier_trees = set()
     for length, (commit, patch) in enumerate(zip(commits, patches, strict=False), start=1):
+        undone.update(edit.opposite for edit in _net_edits(patch) if edit.opposite in total and edit.has_words)
         _accumulate(total, patch)
+        # A replay cannot show that the target still has an edit which the prefix makes and then undoes.
+        lacks_undo = any(target.current_edits[edit] > total[edit] for edit in undone & target.current_edits.keys())
         # If a tree repeats, the commits in between cancel each other out. That is no sign that they were merged.
-        if commit.tree not in earlier_trees and target.has_edits(total):
+        if commit.tree not in earlier_trees and not lacks_undo and target.has_edits(total):
             lengths.append(length)
         earlier_trees.add(commit.tree)
 

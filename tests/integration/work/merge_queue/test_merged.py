@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 TYPO = "log('recieved the order', order)"
 FIXED = "log('received the order', order)"
-ROUTE = "@requires_login_and_permission\ndef {}(request):\n    validate_the_session(request)\n    return render_page(request)"
+ROUTE = "@requires_permission\ndef {}(request):\n    validate_the_session(request)\n    return render_page(request)"
 COLUMNS = ("case", "series", "target", "expected")
 
 
@@ -45,6 +45,7 @@ async def verdicts(graph: CommitGraph, ids: list[str], target: str) -> str:
     ("moved line", [code(l3="step(4)", l4="step(3)")], [code(l3="step(4)", l4="step(3)")], "c"),
     ("cancels out", [code(l3="a"), code()], [code(l9="x")], "--"),
     ("cancels out later", [{"a": "a"}, code(l3="a"), code()], [{"a": "a"}], "c--"),
+    ("undone after the squash", [code(l3="a"), {"b": "b"}, code()], [code(l3="a") | {"b": "b"}], "cc-"),
     ("restored", [code(l3="a"), code() | {"b": "b"}, code(l3="a")], [code(l3="a")], "c--"),
     ("spelling", [code(l3=TYPO)], [code(l3=FIXED)], "p"),
     ("spelling, edited later", [code(l3=TYPO)], [code(l3=FIXED), code(l3="z")], "p"),
