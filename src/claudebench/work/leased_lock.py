@@ -6,19 +6,21 @@ import asyncio
 import os
 import secrets
 import socket
+from contextlib import asynccontextmanager, suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from claudebench.errors import ClaudeBenchError, Conflict, Stale
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.async_client import AsyncClient
 
 WAIT_MAX_S = 30.0  # the longest time that one call blocks
 RENEW_MIN_S = 1.0  # the shortest timeout of a renewal
 RELEASE_WITHIN_S = 5.0
+ADVISORY_LEASE_S = 6.0  # how long a crashed holder blocks the others
 
 
 class LeasedLock:
@@ -85,3 +87,30 @@ class LeasedLock:
     async def _call(self, action: str, **options: Any) -> Any:
         """Call `lock.ACTION` for this lock and holder. `options` are further request fields, or `timeout_s`."""
         return await self._client.call(f"lock.{action}", name=self.name, instanceId=self._holder, **options)
+
+
+@asynccontextmanager
+async def hold_advisory_lock(client: AsyncClient, name: str, wait_s: float) -> AsyncIterator[None]:
+    """Hold a lock that only avoids wasted work. The block also runs if the server fails, or the lock is lost.
+
+    Raises:
+        Conflict: another holder still has the lock after `wait_s` seconds.
+    """
+    lock = LeasedLock(client, name, ADVISORY_LEASE_S)
+
+    async def renew() -> None:
+        with suppress(ClaudeBenchError):
+            await lock.keep()
+
+    try:
+        await lock.acquire(wait_s)
+    except ClaudeBenchError as error:
+        if isinstance(error, Conflict):
+            raise
+    renewals = asyncio.create_task(renew())
+    try:
+        yield
+    finally:
+        renewals.cancel()
+        with suppress(ClaudeBenchError):
+            await lock.release()

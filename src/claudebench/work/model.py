@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
 
 import msgspec
 
+from claudebench.errors import join_names
 from claudebench.worker.job import to_utf8
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
@@ -17,6 +21,21 @@ DIFF_BYTES_MAX = 200_000
 CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
 FILES_BYTES_MAX = 12_000
+SHORT_BYTES_MAX = 2_000  # for comments, warnings and reasons
+
+NAMES_SHOWN = 5
+
+
+class TaskStage(StrEnum):
+    """What a task in a worker is doing or waiting for, as the screen shows it."""
+
+    PREPARING = "preparing"
+    WAITING_FOR_AGENT = "waits for an agent"
+    WORKING = "working"
+    WAITING_FOR_REPAIR = "waits for another repair"
+    REPAIRING = "repairing"
+    QUEUED = "waits for its check"
+    CHECKING = "checking"
 
 
 class Feedback(TypedDict, total=False):
@@ -86,6 +105,11 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel"):
     flaky_output: str = ""
     batch: list[str] = []
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the check ran and failed."""
+        return self.state == "failed"
+
 
 class FileChange(msgspec.Struct, frozen=True):
     """A file, with its numbers of added and deleted lines."""
@@ -124,3 +148,11 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
         length = len(text) * bytes_max // size  # an estimate, because characters differ in size
         text = text[len(text) - length :] if keep_end else text[:length]
     return text
+
+
+def list_names(names: Sequence[str]) -> str:
+    """Join the first few names for a message, and count the rest."""
+    shown = list(names[:NAMES_SHOWN])
+    if len(names) > NAMES_SHOWN:
+        shown.append(f"{len(names) - NAMES_SHOWN} more")
+    return join_names(shown)

@@ -12,7 +12,7 @@ import msgspec
 from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, CodeChange, FileChange, fit
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from claudebench.work.git import Git
 
@@ -51,28 +51,40 @@ SKIP = re.compile(
 )
 
 
-async def describe_change(git: Git, base: str, commit: str) -> CodeChange:
-    """Return the difference between two commits or trees, truncated to fit into a task's metadata."""
+async def describe_change(
+    git: Git, ranges: Sequence[tuple[str, str]], diff_bytes_max: int = DIFF_BYTES_MAX
+) -> CodeChange:
+    """Return the differences between pairs of commits or trees, one after the other, with a truncated diff."""
     git = replace(git, options=(*git.options, "-c", "core.bigFileThreshold=2m"))  # a larger file counts as binary
-    numstat, patch = await asyncio.gather(
-        git.run(*DIFF, "--numstat", "-z", base, commit), git.run(*DIFF, "-p", base, commit, bytes_max=READ_BYTES_MAX)
-    )
-    diff = fit(patch[:DIFF_BYTES_MAX], DIFF_BYTES_MAX)
+    numstat = ""
+    patches = []
+    for old, new in ranges:
+        counts, patch = await asyncio.gather(
+            git.run(*DIFF, "--numstat", "-z", old, new),
+            git.run(*DIFF, "-p", old, new, bytes_max=max(READ_BYTES_MAX, diff_bytes_max)),
+        )
+        numstat += counts
+        patches.append(patch)
+    patch = "\n".join(patches)
+    diff = fit(patch[:diff_bytes_max], diff_bytes_max)
     change = CodeChange(diff=diff, is_diff_cut=len(diff) < len(patch))
-    files_bytes = 0
-    paths = []
+    files: dict[tuple[str, str], FileChange] = {}  # by old and new path
     for added, deleted, path, renamed_from, renamed_to in NUMSTAT.findall(numstat):
         old_path = path or renamed_from
         new_path = path or renamed_to
-        paths.append((old_path, new_path))
-        file = FileChange(fit(new_path, FILES_BYTES_MAX), _line_count(added), _line_count(deleted))
+        earlier = files.get((old_path, new_path)) or FileChange(fit(new_path, FILES_BYTES_MAX), added=0, deleted=0)
+        files[old_path, new_path] = FileChange(
+            earlier.path, earlier.added + _line_count(added), earlier.deleted + _line_count(deleted)
+        )
+    files_bytes = 0
+    for file in files.values():
         change.file_count += 1
         change.added += file.added
         change.deleted += file.deleted
         files_bytes += len(msgspec.json.encode(file)) + len(",")
         if files_bytes < FILES_BYTES_MAX:
             change.files.append(file)
-    warnings = list(_warnings(paths, patch))
+    warnings = list(_warnings(list(files), patch[:READ_BYTES_MAX]))
     if len(warnings) > WARNINGS_MAX:
         shown = warnings[: WARNINGS_MAX - 1]
         warnings = [*shown, f"There are {len(warnings) - len(shown)} more warnings."]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import re
 import time
@@ -10,13 +11,13 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.errors import Conflict
+from claudebench.errors import Conflict, Stale
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import Git, GitError
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
     from claudebench.machine.project import Project
     from claudebench.work.model import CheckResult
@@ -25,9 +26,14 @@ POLL_S = 0.02
 STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a killed git
 NETWORK_S = 300  # the timeout of a fetch or push
 LOCAL_LANDED_REF = f"refs/heads/{LANDED}"
+SEEN_REF = "refs/claudebench/seen"  # the remote's landing branch, as this clone last saw it
+PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
+BRANCH_RULE = re.compile(r"protected branch|non-fast-forward|force.push|cannot lock|failed to update", re.IGNORECASE)
+"""Matches a remote's reasons for declining a push that concern the branch, and not the commits."""
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 NO_PROMPTS = {
     "GIT_TERMINAL_PROMPT": "0", "GCM_INTERACTIVE": "never", "SSH_ASKPASS_REQUIRE": "never", "SSH_ASKPASS": "",
+    "LC_ALL": "C",
 }  # fmt: skip
 
 
@@ -40,24 +46,33 @@ class MergeQueuePaused(Exception):
         self.check = check
 
 
+class PushRefused(MergeQueuePaused):
+    """Raised when the remote declines commits, for example because of a large file. `output` is its explanation."""
+
+    def __init__(self, reason: str, output: str) -> None:
+        super().__init__(reason)
+        self.output = output
+
+
 class Tips(NamedTuple):
-    """The latest commits of the landing branch and of the target; '' for a branch that does not exist."""
+    """The latest commits of the landing branch and of the target.
+
+    `published` is '' if the landing branch does not exist. If a host has deleted it with its pull request, `landed` is
+    still the commit that this clone last saw there.
+    """
 
     landed: str
     target: str
-
-    @property
-    def both_exist(self) -> bool:
-        """Whether both branches exist."""
-        return bool(self.landed and self.target)
+    published: str
 
 
 class LandingRefs:
     """The refs of the landing branch and the target. With a remote, the local landing branch is only a copy."""
 
-    def __init__(self, git: Git, common_dir: Path, project: Project) -> None:
+    def __init__(self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None]) -> None:
         """Work out the ref names. `common_dir` is the `.git` directory that all worktrees of the repository share."""
         self._git = git
+        self._announce = announce
         self._common_dir = common_dir
         self._remote = project.remote  # such as `origin`; '' if work lands in this repository only
         self._target_branch = project.target  # the user's branch for which the work is meant, such as `main`
@@ -67,13 +82,17 @@ class LandingRefs:
         self.target_ref = f"{prefix}/{project.target}"
         # For messages: `main` or `origin/main`.
         self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
-        # Holds the merge queue's lock files, and the file `passed`, which records the last successful check.
+        # Holds the merge queue's lock files, and its `LocalNotes`.
         self.state_dir = common_dir / "claudebench-landing"
+        # The names of the series on the server. Without a remote, each clone has a series of its own.
+        self.local_series = f"clone/{_read_clone_id(self.state_dir)}"
+        target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
+        self.series = f"shared/{target_digest}" if project.remote else self.local_series
 
     async def read(self, *, strict: bool = True) -> Tips:
-        """Fetch both branches and return their tips. With `strict`, a failed fetch or a missing target raises.
+        """Fetch both branches and return their tips. Without `strict`, a failed fetch is ignored.
 
-        With a remote, this also fast-forwards the local copy of the landing branch.
+        With a remote, this also updates the local copy of the landing branch.
         """
         if self._remote:
             # The `*` makes it a pattern, so the fetch succeeds if the landing branch does not exist yet.
@@ -86,58 +105,105 @@ class LandingRefs:
             except MergeQueuePaused:
                 if strict:
                     raise
-        commits = await self._read_refs("objectname", self._landed_ref, self.target_ref, LOCAL_LANDED_REF)
-        landed = commits.get(self._landed_ref, "")
-        local_copy = commits.get(LOCAL_LANDED_REF, "")
-        if landed and landed != local_copy:
-            await self._update_copy(landed)
-        if strict and self.target_ref not in commits:
+        commits = await self._read_refs("objectname", self._landed_ref, self.target_ref, LOCAL_LANDED_REF, SEEN_REF)
+        if self.target_ref not in commits:
             raise MergeQueuePaused(f"The target branch {self.target_name} does not exist. Create it again.")
-        # A host can delete the branch with its pull request. The next push restores it from the copy.
-        return Tips(landed or local_copy, commits.get(self.target_ref, ""))
+        published = commits.get(self._landed_ref, "")
+        landed = published
+        if self._remote and not published:
+            landed = commits.get(SEEN_REF) or commits.get(LOCAL_LANDED_REF, "")
+        elif self._remote and {commits.get(SEEN_REF), commits.get(LOCAL_LANDED_REF)} != {published}:
+            await self._update_copy(published)
+        return Tips(landed, commits[self.target_ref], published)
 
-    async def swap(self, old: str, new: str) -> bool:
-        """Move the landing branch from `old` to a descendant. Return False if it was no longer at `old`."""
+    async def read_local_target(self) -> str:
+        """Return the tip of this clone's own target branch, or '' if it has none."""
+        return await self._git.resolve(f"refs/heads/{self._target_branch}")
+
+    async def swap(self, old: str, new: str) -> None:
+        """Move the landing branch from `old`, which is '' to create it.
+
+        Raises:
+            Stale: it was no longer at `old`.
+            PushRefused: the remote has declined the commits.
+        """
+        if old == new:
+            return
         try:
             if self._remote:
-                options = ("--quiet", "--no-follow-tags", "--recurse-submodules=no")
-                await self._run_on_remote("push", *options, "--", self._remote, f"{new}:{LOCAL_LANDED_REF}")
+                await self._push(LANDED, new, f"--force-with-lease={LOCAL_LANDED_REF}:{old}")
             else:
                 await self.require_not_checked_out()
                 async with self._writing():
-                    await self._git.run("update-ref", "-m", "claudebench: land", LOCAL_LANDED_REF, new, old)
+                    await self._git.run("update-ref", "-m", "claudebench: rebuild", LOCAL_LANDED_REF, new, old)
         except (GitError, MergeQueuePaused):
-            tip = (await self.read()).landed
+            tip = (await self.read()).published
             if tip == old:  # nobody else moved the branch, so the error has another cause
                 raise
-            # If the branch contains `new`, the push has succeeded and only its reply was lost.
-            if not tip or await self._git.is_ahead(new, tip):
-                return False
+            if tip != new:  # otherwise the push has succeeded, and only its reply was lost
+                raise Stale(f"someone else has moved {LANDED}") from None
         if self._remote:
             await self._update_copy(new)
+
+    async def save(self, branch: str, commit: str) -> None:
+        """Put a change that leaves the series on a branch, here and on the remote."""
+        async with self._writing(f"refs/heads/{branch}"):
+            await self._git.run("update-ref", f"refs/heads/{branch}", commit)
+        if self._remote:
+            await self._push(branch, commit, "--force")
+
+    async def keep_locally(self, branch: str, commit: str) -> bool:
+        """Create a branch in this clone only. Return False if it exists."""
+        async with self._writing(f"refs/heads/{branch}"):
+            if await self._git.resolve(f"refs/heads/{branch}"):
+                return False
+            await self._git.run("update-ref", f"refs/heads/{branch}", commit)
         return True
+
+    async def back_up(self, commit: str, cause: str) -> None:
+        """Keep a former tip of the landing branch that has more than a rebuild takes over, and tell the user."""
+        branch = f"claudebench/kept-{commit[:8]}"
+        if await self.keep_locally(branch, commit):
+            self._announce("kept", f"{cause}. Its former state is saved on {branch}.")
+
+    async def fetch_saved(self, branch: str) -> None:
+        """Fetch a branch that another machine has saved, if the remote has it."""
+        if self._remote:
+            spec = f"+refs/heads/{branch}*:refs/remotes/{self._remote}/{branch}*"
+            await self._run_on_remote(*FETCH, "--", self._remote, spec)
+
+    async def delete_saved(self, branch: str, commit: str) -> None:
+        """Delete the branch of a change that has landed again, unless someone has used it since."""
+        ref = f"refs/heads/{branch}"
+        if not await self._find_checkout(ref):
+            with suppress(GitError):
+                await self._git.run("update-ref", "-d", ref, commit)
+        if self._remote:
+            with suppress(MergeQueuePaused):
+                await self._push(branch, "", f"--force-with-lease={ref}:{commit}")
+
+    async def try_push(self, commit: str) -> None:
+        """Push a commit to a temporary branch. Raise `MergeQueuePaused` if the remote does not accept it."""
+        branch = "claudebench/probe"
+        await self._push(branch, commit, "--force")
+        await self.delete_saved(branch, commit)
+
+    async def _push(self, branch: str, commit: str, force_option: str) -> None:
+        """Set one of our branches on the remote to a commit, or delete it if the commit is ''."""
+        await self._run_on_remote(*PUSH, force_option, "--", self._remote, f"{commit}:refs/heads/{branch}")
 
     async def require_not_checked_out(self) -> None:
         """Raise `MergeQueuePaused` if a move of the landing branch would change a checkout."""
         if self._remote:
             return
         if path := await self._find_checkout(LOCAL_LANDED_REF):
-            raise MergeQueuePaused(f"{LANDED} is checked out in {path}. Run `git switch --detach` there.")
-
-    async def require_pushed(self, tips: Tips) -> None:
-        """Raise `MergeQueuePaused` if work has landed in this repository only, such as before it had a remote."""
-        if await self._git.run("rev-list", "-1", "--ignore-missing", LOCAL_LANDED_REF, "--not", *tips, "--"):
-            raise MergeQueuePaused(
-                f"Your {LANDED} has commits that {self._remote} lacks. "
-                f"Merge it into {self._target_branch} and push, then run `git branch -D {LANDED}`."
-            )
+            raise MergeQueuePaused(f"{LANDED} is checked out in {path}. Switch to another branch there.")
 
     async def move_local_target(self, old: str, new: str) -> None:
         """Fast-forward the local target and its checkout, or raise `Conflict` and change nothing."""
         ref = f"refs/heads/{self._target_branch}"
-        if old and await self._git.is_ahead(old, new):
-            step = f"Push them to {self._remote}, then merge again." if self._remote else "Merge again."
-            raise Conflict(f"{self._target_branch} has commits that {LANDED} lacks. {step}")
+        if old != await self.read_local_target() or (old and await self._git.is_ahead(old, new)):
+            raise Conflict(f"Nothing was merged, because {self._target_branch} moved during the check. Merge again.")
         path = await self._find_checkout(ref)
         try:
             if path:
@@ -149,13 +215,22 @@ class LandingRefs:
             if files := ", ".join(re.findall(r"(?:by merge|in them): (.*?) (?:Please |Aborting)", str(error))):
                 raise Conflict(f"Uncommitted work in {path} is in the way: {files}. Commit or move it.") from None
             raise Conflict(
-                f"{self._target_branch} cannot be moved ({error}). Run `git status`, then merge again."
+                f"{self._target_branch} cannot be moved ({error}). Finish what is in progress in its checkout, then merge again."
             ) from None
 
     async def _update_copy(self, tip: str) -> None:
-        """Fast-forward the local landing branch, unless the user has checked it out or has committed to it."""
+        """Move the local landing branch to the remote's tip, unless the user has checked it out."""
+        # The reflog has every tip that the remote had. Any other commit of the local branch was never pushed.
         async with self._writing():
-            await self._git.run(*FETCH, ".", f"{tip}:{LOCAL_LANDED_REF}", codes=(0, 1, 128))
+            await self._git.run("update-ref", "--create-reflog", SEEN_REF, tip)
+        copy = await self._git.resolve(LOCAL_LANDED_REF)
+        if copy == tip or await self._find_checkout(LOCAL_LANDED_REF):
+            return
+        seen = await self._git.run("rev-list", "--walk-reflogs", "-100", SEEN_REF, "--")
+        if copy and copy not in seen.split() and await self._git.is_ahead(copy, tip, self.target_ref):
+            await self.back_up(copy, f"Your {LANDED} had commits that {self._remote} lacks")
+        async with self._writing():
+            await self._git.run("update-ref", LOCAL_LANDED_REF, tip, copy, codes=(0, 128))  # another reader was faster
 
     async def _find_checkout(self, ref: str) -> str:
         """Return the path of the worktree in which a branch is checked out, or ''."""
@@ -177,19 +252,23 @@ class LandingRefs:
             async with self._writing(), asyncio.timeout(NETWORK_S):
                 await self._git.run(*arguments, env=NO_PROMPTS)
         except (GitError, TimeoutError) as error:
-            raise MergeQueuePaused(
-                f"The remote {self._remote} is not usable ({str(error) or 'no reply'}). "
-                f"Make sure that git can fetch {self._target_branch} and push {LANDED} there without a prompt."
-            ) from None
+            output = str(error) or "no reply"
+            reason = (
+                f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
+                f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."
+            )
+            if isinstance(error, GitError) and "[remote rejected]" in error.output and not BRANCH_RULE.search(error.output):
+                raise PushRefused(reason, error.output) from None
+            raise MergeQueuePaused(reason) from None
 
     @asynccontextmanager
-    async def _writing(self) -> AsyncIterator[None]:
+    async def _writing(self, *other_refs: str) -> AsyncIterator[None]:
         """Keep other workers from writing refs, and remove the lock files that a killed git has left."""
         async with _locked(self.state_dir / "refs.lock"):
             written_refs = (
-                (LOCAL_LANDED_REF, self._landed_ref, self.target_ref) if self._remote else (LOCAL_LANDED_REF,)
+                (LOCAL_LANDED_REF, SEEN_REF, self._landed_ref, self.target_ref) if self._remote else (LOCAL_LANDED_REF,)
             )
-            for ref in written_refs:
+            for ref in (*written_refs, *other_refs):
                 file = self._common_dir / f"{ref}.lock"
                 with suppress(FileNotFoundError):
                     while abs(time.time() - file.stat().st_mtime) < STALE_LOCK_S:  # noqa: ASYNC110 - git may run still
@@ -198,29 +277,42 @@ class LandingRefs:
             yield
 
 
+def _read_clone_id(state_dir: Path) -> str:
+    """Return this clone's random id. It is the target of a symbolic link, because creating one is atomic."""
+    state_dir.mkdir(exist_ok=True)
+    link = state_dir / "clone-id"
+    with suppress(FileExistsError):
+        link.symlink_to(os.urandom(8).hex())
+    return link.readlink().name
+
+
 @asynccontextmanager
-async def _locked(path: Path) -> AsyncIterator[None]:
+async def _locked(path: Path, *, wait: bool = True) -> AsyncIterator[None]:
     """Hold an exclusive lock on a file during the block. The file is created if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
-        while not try_to_lock(file):  # noqa: ASYNC110 - a blocking flock cannot be cancelled
+        while not try_to_lock(file):  # a blocking flock cannot be cancelled
+            if not wait:
+                raise Conflict("another process is using the merge queue")
             await asyncio.sleep(POLL_S)
         yield
 
 
 @asynccontextmanager
-async def queue_up(folder: Path) -> AsyncIterator[None]:
+async def queue_up(folder: Path, *, wait: bool = True) -> AsyncIterator[None]:
     """Hold a lock that this machine's processes get in order of arrival. It is released if its holder is killed.
 
     Each caller locks a ticket file named after the current time, then waits for the locks of all earlier tickets.
+    Without `wait`, this raises `Conflict` instead of waiting.
     """
     ticket = folder / f"{time.time_ns()}-{os.urandom(4).hex()}"
     async with _locked(ticket):
         try:
             for earlier in sorted(other for other in folder.iterdir() if other < ticket):  # noqa: ASYNC240
-                async with _locked(earlier):
+                async with _locked(earlier, wait=wait):
                     earlier.unlink(missing_ok=True)
-            async with _locked(folder.with_suffix(".lock")):  # two that arrive together can miss each other's ticket
+            # Two callers that arrive together can miss each other's ticket.
+            async with _locked(folder.with_suffix(".lock"), wait=wait):
                 yield
         finally:
             ticket.unlink(missing_ok=True)

@@ -1,0 +1,342 @@
+"""Lands the changes that wait in one worker, several with one check.
+
+A batch takes what is waiting, and never waits for more. Its size limit doubles after a pass and halves after a failure,
+like the window of Zuul. A failed batch is bisected: its first half is tried next, until one change is left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+import msgspec
+
+from claudebench.errors import Stale
+from claudebench.work.change import ChangeState
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
+from claudebench.work.merge_queue.plan import CheckedSeries
+from claudebench.work.merge_queue.queue import RevisionsRefused
+from claudebench.work.merge_queue.records import RevisionClaim
+from claudebench.work.merge_queue.refs import PushRefused
+from claudebench.work.merge_queue.replay import ReplayStep
+from claudebench.work.model import CheckResult, list_names
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+
+    from claudebench.work.merge_queue.plan import RebuildPlan
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.view import SeriesView
+    from claudebench.work.model import Snapshot
+
+FIRST_BATCH_MIN = 4
+BATCH_MAX = 64
+ALL_PATHS = "/"  # stands for every path in `hold_back`; no file has this name
+
+
+class LandingVerdict(NamedTuple):
+    """The merge queue's answer to a submission.
+
+    `overtaken` means that the revision passes on its own base, but not with newer work. `withdrawn` means that it is
+    no longer wanted, because its task has ended or has another worker.
+    """
+
+    kind: Literal["landed", "unchanged", "conflict", "overtaken", "check failed", "push refused", "withdrawn"]
+    check: CheckResult = CheckResult("unchecked")
+    conflicts: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RevisionSubmission:
+    """A revision that a worker wants to land.
+
+    Args:
+        epoch: the epoch in which the worker holds the task.
+        is_repair: whether other repairs wait for this one. It then goes first.
+        on_state: is awaited when the revision enters a batch, and when it has to wait again.
+    """
+
+    task_id: str
+    epoch: int
+    change_id: str
+    revision: int
+    snapshot: Snapshot
+    message: str
+    is_repair: bool = False
+    on_state: Callable[[ChangeState], Awaitable[None]]
+
+
+@dataclass(slots=True, eq=False)
+class QueueEntry:
+    """A submission that waits for its verdict. `commit` is not written yet, and `paths` are the files it changes."""
+
+    submission: RevisionSubmission
+    commit: SeriesCommit
+    paths: set[str]
+    verdict: asyncio.Future[LandingVerdict] = field(default_factory=asyncio.Future)
+
+    def answer(self, verdict: LandingVerdict | Exception) -> None:
+        """Give the submitter its verdict or an error, unless it has stopped waiting."""
+        if self.verdict.done():
+            return
+        if isinstance(verdict, Exception):
+            self.verdict.set_exception(verdict)
+        else:
+            self.verdict.set_result(verdict)
+
+    def touches(self, paths: Collection[str]) -> bool:
+        """Return whether the revision changes one of the paths."""
+        return ALL_PATHS in paths or not self.paths.isdisjoint(paths)
+
+
+class BatchLander:
+    """The waiting changes of one worker. They land in the background, so a check outlives a cancelled task."""
+
+    def __init__(self, queue: MergeQueue, agents: int = 1) -> None:
+        self._queue = queue
+        self._size_limit = min(max(agents, FIRST_BATCH_MIN), BATCH_MAX)
+        self._waiting: list[QueueEntry] = []  # in order of arrival, including the current batch
+        self._batch: list[QueueEntry] = []
+        self._suspects: list[QueueEntry] = []  # the last batch that failed, until its culprit is found
+        self._held_paths: list[Collection[str]] = []  # one entry for each `hold_back`
+        self._was_last_verdict_bad = False
+        self._has_work = asyncio.Event()
+        self._batch_ended = asyncio.Event()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Land submissions during the block."""
+        landing = asyncio.create_task(self._land_forever())
+        try:
+            yield
+        finally:
+            landing.cancel()
+            await asyncio.wait([landing])  # until the check's processes have ended
+
+    async def submit(self, submission: RevisionSubmission) -> LandingVerdict:
+        """Queue a revision, and wait for its verdict.
+
+        Raises:
+            MergeQueuePaused: nothing can land, and this revision is not the cause.
+        """
+        replayer = self._queue.replayer
+        base, work = submission.snapshot
+        tree, paths = await asyncio.gather(replayer.tree_of(work), replayer.list_paths(base, work))
+        commit = SeriesCommit(
+            id="",
+            parent=base,
+            tree=tree,
+            message=submission.message,
+            author={},
+            change_id=submission.change_id,
+            revision=submission.revision,
+            task_id=submission.task_id,
+        )
+        entry = QueueEntry(submission, commit, paths)
+        self._waiting.append(entry)
+        self._has_work.set()
+        try:
+            return await entry.verdict
+        finally:
+            self._waiting.remove(entry)
+
+    @asynccontextmanager
+    async def hold_back(self, paths: Collection[str]) -> AsyncIterator[None]:
+        """Let only repairs land in these files during the block. It begins when no such change is being checked."""
+        self._held_paths.append(paths)
+        try:
+            if any(entry.touches(paths) for entry in self._batch):
+                await self._batch_ended.wait()
+            yield
+        finally:
+            self._held_paths.remove(paths)
+            self._has_work.set()
+
+    async def _land_forever(self) -> None:
+        while True:
+            self._has_work.clear()
+            if not any(map(self._may_land, self._waiting)):
+                await self._has_work.wait()
+                continue
+            try:
+                with suppress(Stale):  # someone else has moved the branch, so start again from there
+                    async with self._queue.take_turn() as view:
+                        await self._land_batch(view)
+            except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
+                for entry in self._waiting:
+                    entry.answer(error)
+            await self._set_batch_state(ChangeState.QUEUED)
+            self._batch = []
+            self._batch_ended.set()
+            self._batch_ended = asyncio.Event()
+
+    def _may_land(self, entry: QueueEntry) -> bool:
+        if entry.verdict.done():
+            return False
+        return entry.submission.is_repair or not any(map(entry.touches, self._held_paths))
+
+    async def _set_batch_state(self, state: ChangeState) -> None:
+        """Report a state to the batch's submitters. An error is the answer for that submitter alone."""
+        entries = [entry for entry in self._batch if not entry.verdict.done()]
+        results = await asyncio.gather(*(entry.submission.on_state(state) for entry in entries), return_exceptions=True)
+        for entry, result in zip(entries, results, strict=True):
+            if isinstance(result, Exception):
+                entry.answer(result)
+
+    async def _land_batch(self, view: SeriesView) -> None:
+        """Check one batch, and land it or narrow down its failure. Entries without a verdict keep waiting."""
+        queue = self._queue
+        plan = await queue.planner.plan(view)
+        if plan.removals and not queue.is_repairing_target:  # an eviction can take back tasks that wait here
+            await queue.rebuild_in_turn(view)
+            return
+        steps = await self._fill_batch(view, plan)
+        if not self._batch:
+            return
+        commits = await queue.replayer.write(view.tips.target, steps)
+        await self._set_batch_state(ChangeState.CHECKING)
+        task_ids = [entry.submission.task_id for entry in self._batch]
+        check = await queue.checks.try_once(commits[-1].id, list_names(task_ids))
+        if check.has_failed:
+            if culprit := await self._narrow_down(view):
+                await self._judge(view, culprit, commits[-1].id, check)
+            return
+
+        check = msgspec.structs.replace(check, batch=task_ids if len(task_ids) > 1 else [])
+        try:
+            await self._publish(view, CheckedSeries(commits, check, plan.removals))
+        except RevisionsRefused as error:
+            for entry in self._batch:
+                if entry.commit.change_id in error.change_ids:
+                    entry.answer(LandingVerdict("withdrawn"))
+        except PushRefused as error:
+            if culprit := await self._narrow_down(view):
+                # If the remote also declines an empty commit, this raises, and the merge queue pauses.
+                await queue.refs.try_push(await queue.replayer.write_empty(view.tips.landed or view.tips.target))
+                refusal = CheckResult("failed", f"git push {queue.project.remote}", output=error.output)
+                self._send_back(culprit, LandingVerdict("push refused", refusal))
+
+    async def _fill_batch(self, view: SeriesView, plan: RebuildPlan) -> list[ReplayStep]:
+        """Choose the next batch, and return the plan's steps with its revisions on top."""
+        self._suspects = [entry for entry in self._suspects if self._may_land(entry)]
+        size_limit = max(len(self._suspects) // 2, 1) if self._suspects else self._size_limit
+        steps = plan.steps
+        tried: set[QueueEntry] = set()
+        while len(self._batch) < size_limit:
+            # Choose anew each time, because more changes arrive while git runs.
+            entries = [entry for entry in self._suspects or self._waiting if entry not in tried]
+            entry = max(filter(self._may_land, entries), key=lambda entry: entry.submission.is_repair, default=None)
+            if entry is None:
+                break
+            tried.add(entry)
+            try:
+                steps = await self._add_to_batch(view, plan, steps, entry)
+            except GitError as error:
+                entry.answer(error)
+        return steps
+
+    async def _add_to_batch(
+        self, view: SeriesView, plan: RebuildPlan, steps: list[ReplayStep], entry: QueueEntry
+    ) -> list[ReplayStep]:
+        """Return the steps with a revision on top. If it cannot join the batch, return them unchanged."""
+        replayer = self._queue.replayer
+        change_id = entry.commit.change_id
+        record = view.records.get(change_id)
+        if record and record.is_done:  # the branch has moved, but this process or another did not live to record it
+            entry.answer(LandingVerdict("landed"))
+            return steps
+        if any(member.commit.change_id == change_id for member in self._batch):  # from an attempt that has just ended
+            return steps
+
+        tree = steps[-1].tree if steps else plan.tree
+        merged = await replayer.apply(entry.commit, tree)
+        if merged.conflicts or merged.tree == tree:
+            # A conflict with the batch is no verdict, because the batch may never land.
+            alone = await replayer.apply(entry.commit, plan.tree)
+            if alone.conflicts:
+                entry.answer(LandingVerdict("conflict", conflicts=alone.conflicts))
+            elif alone.tree == plan.tree:
+                entry.answer(LandingVerdict("unchanged"))
+            return steps
+
+        extended = [*steps, ReplayStep(entry.commit, merged.tree)]
+        is_correction = any(step.source.change_id == change_id for step in steps)
+        if is_correction and not await self._is_merged_locally(view.changes[change_id].commits[-1]):
+            extended = await replayer.fold(view.tips.target, extended)
+        if not self._may_land(entry):  # a repair has begun meanwhile
+            return steps
+        self._batch.append(entry)
+        return extended
+
+    async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
+        """Return whether the user has merged a revision, but not pushed it yet."""
+        local_target = await self._queue.refs.read_local_target()
+        if not local_target or not self._queue.project.remote:
+            return False
+        revisions = await read_merged_revisions(self._queue.git, local_target)
+        return revisions.get(commit.change_id, 0) >= commit.revision
+
+    async def _publish(self, view: SeriesView, series: CheckedSeries) -> None:
+        """Land the batch, and allow a larger one."""
+        claims = [
+            RevisionClaim(id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch)
+            for entry in self._batch
+        ]
+        await self._queue.publish(view, series, claims)
+        for entry in self._batch:
+            entry.answer(LandingVerdict("landed", series.check))
+        self._was_last_verdict_bad = False
+        if not self._suspects and len(self._batch) >= self._size_limit:
+            self._size_limit = min(2 * self._size_limit, BATCH_MAX)
+
+    async def _narrow_down(self, view: SeriesView) -> QueueEntry | None:
+        """Take the next step after a failure. Return the only possible culprit, once there is just one."""
+        queue = self._queue
+        if not queue.is_repairing_target and not await queue.is_up_to_date(view):
+            await queue.rebuild_in_turn(view)  # the moved target may be the cause
+            return None
+        if not self._suspects:
+            self._size_limit = max(self._size_limit // 2, 1)
+        self._suspects = list(self._batch)
+        return self._batch[0] if len(self._batch) == 1 else None
+
+    async def _judge(self, view: SeriesView, entry: QueueEntry, commit: str, failure: CheckResult) -> None:
+        """Find out why a single revision has failed. If it is not at fault, it keeps waiting."""
+        checks = self._queue.checks
+        task_id = entry.submission.task_id
+        if entry.verdict.done():
+            return
+        # The second try is on the agent's own files. That also tells a bug from a clash with newer work.
+        passes_alone = False
+        has_newer_work = entry.commit.tree != await self._queue.replayer.tree_of(commit)
+        if has_newer_work and not failure.timed_out:
+            alone = await checks.try_once(entry.submission.snapshot.commit, f"{task_id} without newer work")
+            passes_alone = not alone.has_failed
+        if passes_alone or not has_newer_work:
+            failure = await checks.decide(commit, task_id)
+            if not failure.has_failed:  # it was flaky; the next batch finds the pass
+                return
+        if passes_alone:
+            self._send_back(entry, LandingVerdict("overtaken", failure))
+        elif await self._is_base_sound(view, task_id):
+            self._send_back(entry, LandingVerdict("check failed", failure))
+
+    async def _is_base_sound(self, view: SeriesView, task_id: str) -> bool:
+        """Return whether the series still passes without a failed revision. If not, rebuild it, which may pause."""
+        # The base has passed before. While others wait, it is checked again only after two failures in a row.
+        is_queue_busy = sum(map(self._may_land, self._waiting)) > 1
+        if self._queue.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
+            return True
+        result = await self._queue.checks.decide_again(view.tips.landed, f"the landed work without {task_id}")
+        if result.has_failed:
+            await self._queue.rebuild_in_turn(view)
+        return not result.has_failed
+
+    def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
+        entry.answer(verdict)
+        self._suspects = []
+        self._was_last_verdict_bad = True
+        self._queue.checks.forget_failures()

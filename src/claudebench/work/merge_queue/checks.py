@@ -1,0 +1,97 @@
+"""Decides whether a tree passes the check. A pass is remembered, and a failure counts only if it happens twice."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.model import CheckResult, fit
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from claudebench.work.merge_queue.replay import Replayer
+    from claudebench.work.worktrees.worktrees import Worktrees
+
+TRIES = 2
+FLAKY_BYTES_MAX = 2_000
+
+
+class TreeChecker:
+    """Runs the check on commits, and keeps the results by tree.
+
+    `on_check` receives a description of each check that starts, and '' when it has ended.
+    """
+
+    def __init__(
+        self, worktrees: Worktrees, replayer: Replayer, state_dir: Path, on_check: Callable[[str], None]
+    ) -> None:
+        self._worktrees = worktrees
+        self._replayer = replayer
+        self._on_check = on_check
+        self._results = LocalNotes(state_dir / "checks", CheckResult)  # the latest for each digest
+        self._failures: dict[str, list[CheckResult]] = {}  # by digest, since `forget_failures`
+        self.published_digest = ""  # what the server reports as passed, possibly on another machine
+        self.usual_s = 0.0  # the duration of the latest check that has passed
+
+    async def digest(self, commit: str) -> str:
+        """Return a digest of a commit's tree, the setup and the check."""
+        project = self._worktrees.project
+        tree = await self._replayer.tree_of(commit)
+        return hashlib.sha256(ascii((tree, project.setup, project.check)).encode()).hexdigest()
+
+    async def find_pass(self, commit: str) -> CheckResult | None:
+        """Return the result of a commit that needs no check any more, or None."""
+        command = self._worktrees.project.check
+        if not command:
+            return CheckResult("unchecked")
+        digest = await self.digest(commit)
+        if result := self._results.get(digest):
+            return None if result.has_failed else result
+        return CheckResult("passed", command) if digest == self.published_digest else None
+
+    async def try_once(self, commit: str, description: str) -> CheckResult:
+        """Run the check once, unless the tree has passed before."""
+        return await self.find_pass(commit) or await self._run(commit, description)
+
+    async def decide(self, commit: str, description: str) -> CheckResult:
+        """Run the check until the tree has passed once or failed twice. A timeout is never repeated."""
+        digest = await self.digest(commit)
+        while True:
+            failures = self._failures.get(digest)
+            if failures and (len(failures) >= TRIES or failures[-1].timed_out):
+                return failures[-1]
+            result = await self.try_once(commit, f"{description}, second try" if failures else description)
+            if not result.has_failed:
+                return result
+
+    async def decide_again(self, commit: str, description: str) -> CheckResult:
+        """Decide without trusting an earlier pass. This detects a broken environment, such as a stopped database."""
+        if await self.find_pass(commit):
+            await self._run(commit, description)
+        return await self.decide(commit, description)
+
+    def forget_failures(self) -> None:
+        """Give all trees two new tries. Call this when their failures have been acted on."""
+        self._failures.clear()
+
+    async def _run(self, commit: str, description: str) -> CheckResult:
+        digest = await self.digest(commit)
+        self._on_check(description)
+        try:
+            result = await self._worktrees.run_check(commit)
+        finally:
+            self._on_check("")
+        if result.has_failed:
+            self._failures.setdefault(digest, []).append(result)
+        else:
+            self.usual_s = result.seconds
+            if failures := self._failures.pop(digest, None):
+                output = fit(failures[-1].output, FLAKY_BYTES_MAX, keep_end=True)
+                result = msgspec.structs.replace(result, flaky_output=output or "(no output)")
+        self._results.put(digest, result)
+        return result

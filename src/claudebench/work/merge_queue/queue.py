@@ -1,0 +1,232 @@
+"""The merge queue's series: the landing branch, which is the target followed by the unmerged changes.
+
+Every move of the branch is a rebuild: replay changes on the target, check the result, and publish it. Publishing has a
+fixed order, so that the next rebuild can continue after a kill at any step:
+
+1. Changes that leave are saved on branches, and then recorded as removed. Every later rebuild omits them.
+2. The server confirms that the new revisions are still wanted, and that nobody else has begun a rebuild.
+3. The branch moves by compare-and-swap.
+4. The landings are recorded. Until then, the commit trailers show them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from math import inf
+from typing import TYPE_CHECKING, Protocol
+
+from claudebench.errors import Conflict, Stale
+from claudebench.work.change import ChangeOutcome, ChangeState
+from claudebench.work.git import Git
+from claudebench.work.leased_lock import hold_advisory_lock
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.history import read_summary
+from claudebench.work.merge_queue.plan import RebuildPlanner
+from claudebench.work.merge_queue.records import ChangeRecords
+from claudebench.work.merge_queue.refs import LandingRefs, queue_up
+from claudebench.work.merge_queue.replay import Replayer, top_of
+from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, SUMMARY_BYTES_MAX, fit
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Collection, Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.plan import CheckedSeries
+    from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
+    from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+    from claudebench.work.model import CheckResult, CodeChange
+    from claudebench.work.worktrees.worktrees import Worktrees
+
+OPTIONS = ("-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false")
+
+
+class QueueReporter(Protocol):
+    """The receiver of a merge queue's progress."""
+
+    def set_check(self, description: str) -> None:
+        """Show what is being checked, such as `t-2 and t-3`. The description is '' when the check has ended."""
+
+    def announce(self, event: str, text: str) -> None:
+        """Report an event, such as `evicted`, with a sentence for the user."""
+
+
+class RevisionsRefused(Exception):
+    """Raised when new revisions are no longer wanted, for example because their tasks were cancelled."""
+
+    def __init__(self, change_ids: list[str]) -> None:
+        super().__init__(change_ids)
+        self.change_ids = change_ids
+
+
+class MergeQueue:
+    """The series of one repository. `batches.py` adds changes to it, and `target.py` merges them.
+
+    `call` replaces `client.call` for the records, for example to wait for an unavailable server.
+    Methods that read or move a branch can raise `MergeQueuePaused`.
+    """
+
+    def __init__(
+        self, worktrees: Worktrees, client: AsyncClient, reporter: QueueReporter, call: ServerCall | None = None
+    ) -> None:
+        self.project = worktrees.project
+        self.client = client
+        self.git = Git(worktrees.checkout.top, OPTIONS)
+        self.refs = LandingRefs(self.git, worktrees.checkout.common_dir, self.project, reporter.announce)
+        self.records = ChangeRecords(call or client.call, self.refs.series)
+        self.replayer = Replayer(self.git)
+        self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
+        self.planner = RebuildPlanner(self.replayer, self.checks, self.refs.target_name)
+        self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
+        self._reporter = reporter
+        self._reader = SeriesReader(self.git, self.refs, self.records)
+        # Without this lock, a task that starts during a landing would find it unrecorded, and wait for a whole check.
+        self._publishing = asyncio.Lock()
+
+    async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
+        """Return the series without waiting for the turn. `SeriesReader.read` describes the arguments."""
+        async with self._publishing:
+            view = await self._reader.read(strict=strict, target=target)
+        self.checks.published_digest = view.series.passed
+        return view
+
+    async def is_up_to_date(self, view: SeriesView) -> bool:
+        """Return whether the landing branch needs neither a rebuild nor a check."""
+        return not view.needs_rebuild and await self.checks.find_pass(view.tips.landed) is not None
+
+    async def tip(self) -> str:
+        """Return the commit from which new work starts. The series is rebuilt first if that is necessary."""
+        view = await self.read()
+        if not view.findings and await self.is_up_to_date(view):
+            return view.tips.landed
+        if self.is_repairing_target:  # this commit fails, so it is published only together with the fix
+            plan = await self.planner.plan(view)
+            return top_of(view.tips.target, await self.replayer.write(view.tips.target, plan.steps))
+        view, series = await self._rebuild()
+        return top_of(view.tips.target, series.commits)
+
+    async def verify(self) -> CheckedSeries:
+        """Make sure that work can land: commits can be signed, the branch can move, and the check passes now."""
+        await self.refs.require_not_checked_out()
+        view = await self.read()
+        await self.replayer.write_empty(view.tips.target)
+        plan = await self.planner.plan(view)
+        commits = await self.replayer.write(view.tips.target, plan.steps)
+        await self.checks.decide_again(top_of(view.tips.target, commits), self.planner.describe(view, commits))
+        return await self.rebuild()
+
+    async def foresee_drop(self, view: SeriesView, change_ids: Collection[str]) -> list[ChangeRemoval]:
+        """Return the other changes that a drop would evict, as far as that is known without a check."""
+        dropped = [view.changes[change_id] for change_id in change_ids if change_id in view.changes]
+        drops = [ChangeRemoval(change, ChangeState.DROPPED, "was dropped") for change in dropped]
+        plan = await self.planner.plan(view, drops)
+        return [removal for removal in plan.removals if removal not in drops and removal not in view.removals]
+
+    async def reconcile(self) -> None:
+        """Record on the server what git shows, without a check. Do nothing if another process has the turn."""
+        with suppress(Conflict, Stale):
+            async with self.take_turn(wait=False) as view:
+                await self._remove(view.removals)
+
+    async def rebuild(self) -> CheckedSeries:
+        """Bring the landing branch up to date with the target and with the user's decisions."""
+        _, series = await self._rebuild()
+        return series
+
+    async def _rebuild(self) -> tuple[SeriesView, CheckedSeries]:
+        while True:
+            with suppress(Stale):  # someone else has moved the branch, so start again from there
+                async with self.take_turn() as view:
+                    return view, await self.rebuild_in_turn(view)
+
+    async def rebuild_in_turn(self, view: SeriesView) -> CheckedSeries:
+        """Rebuild the series for a caller that has the turn. Raise `Stale` if someone else has moved it."""
+        series = await self.planner.build_passing(view)
+        await self.publish(view, series)
+        return series
+
+    @asynccontextmanager
+    async def take_turn(self, *, wait: bool = True) -> AsyncIterator[SeriesView]:
+        """Get exclusive use of the series, and yield a view whose findings are recorded.
+
+        Raises:
+            Conflict: another process has the turn, and `wait` is false.
+        """
+        async with AsyncExitStack() as locks:
+            await locks.enter_async_context(queue_up(self.refs.state_dir / "queue", wait=wait))
+            if self.project.remote:
+                await locks.enter_async_context(hold_advisory_lock(self.client, "landing", inf if wait else 0))
+            # The locks avoid wasted checks. This fences a process that has lost them.
+            await self.records.begin_rebuild()
+            yield await self.record_findings()
+
+    async def record_findings(self) -> SeriesView:
+        """Record the landings and merges that the server has missed, and return the view. This needs the turn."""
+        view = await self.read()
+        if not view.findings:
+            return view
+        for finding in view.findings:
+            if finding.state is ChangeState.LANDED:
+                finding.details = await self.describe(view.changes[finding.id])
+                finding.details.check = await self.checks.find_pass(view.tips.landed) or finding.details.check
+        await self.records.record(view.findings)
+        return await self.read()
+
+    async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[RevisionClaim] = ()) -> None:
+        """Move the landing branch to a series that has passed. `new` are its new revisions. This needs the turn.
+
+        Raises:
+            RevisionsRefused: the server no longer accepts some of the new revisions.
+            PushRefused: the remote has declined the commits.
+            Stale: someone else has moved the branch or begun a rebuild.
+        """
+        new_ids = {claim["id"] for claim in new}
+        changes = view.group(series.commits).values()
+        landings = await asyncio.gather(
+            *(self._describe_landing(change, series.check) for change in changes if change.id in new_ids)
+        )
+        for change in changes:
+            outcome = change.outcome(ChangeState.LANDED)
+            is_outdated = change.record.commits != outcome.commits or change.record.series != self.records.series
+            if is_outdated and change.id not in new_ids:
+                landings.append(outcome)
+        if not view.is_linear:
+            await self.refs.back_up(view.tips.landed, f"The merge commits of {LANDED} are left out")
+        await self._remove(series.removals)
+
+        top = top_of(view.tips.target, series.commits)
+        async with self._publishing:
+            if refused := await self.records.confirm(new, base=view.tips.target):
+                raise RevisionsRefused(refused)
+            await self.refs.swap(view.tips.published, top)
+            await self.records.record(landings, passed=await self.checks.digest(top))
+
+    async def _describe_landing(self, change: SeriesChange, check: CheckResult) -> ChangeOutcome:
+        outcome = change.outcome(ChangeState.LANDED)
+        outcome.details = await self.describe(change)
+        outcome.details.check = check
+        return outcome
+
+    async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
+        """Return a change's files, diff and summary, as its commits have them."""
+        ranges = [(commit.parent, commit.id) for commit in change.commits]
+        details = await describe_change(self.git, ranges, diff_bytes_max)
+        details.summary = fit(read_summary(change.commits[-1].message), SUMMARY_BYTES_MAX)
+        return details
+
+    async def _remove(self, removals: Sequence[ChangeRemoval]) -> None:
+        """Save changes on their branches, and then record that they leave the series."""
+        for removal in removals:
+            branch = removal.change.saved_branch
+            commit = removal.change.commits[-1].id
+            if removal.is_recorded:  # it is saved already, or it was dropped and must not be pushed again
+                await self.refs.keep_locally(branch, commit)
+            else:
+                await self.refs.save(branch, commit)
+        unrecorded = [removal for removal in removals if not removal.is_recorded]
+        await self.records.record([removal.change.outcome(removal.state, removal.reason) for removal in unrecorded])
+        for change, state, reason, _ in unrecorded:
+            ending = "It returns to the queue" if state is ChangeState.EVICTED else "It needs you"
+            self._reporter.announce(state, f"{change.name} {reason}. {ending}, and is saved on {change.saved_branch}.")

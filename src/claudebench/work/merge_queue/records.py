@@ -1,0 +1,88 @@
+"""Reads and writes the server's records of one series and its changes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NotRequired, Protocol, TypedDict
+
+import msgspec
+
+from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, SeriesRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.work.change import ChangeOutcome
+
+IDS_MAX = 1000  # in one call
+
+
+class ServerCall(Protocol):
+    """A function that calls a command of the server."""
+
+    async def __call__(self, method: str, /, **params: Any) -> Any:
+        """Return the command's result, or raise its error."""
+
+
+class RevisionClaim(TypedDict):
+    """A revision that is about to land or to be merged. With `epoch`, its task must still be held in that epoch."""
+
+    id: str
+    revision: int
+    epoch: NotRequired[int]
+
+
+class ChangeRecords:
+    """The client of the `change` commands for one series.
+
+    `confirm` and `record` raise `Stale` if another process has begun a rebuild since `begin_rebuild`.
+    """
+
+    def __init__(self, call: ServerCall, series: str) -> None:
+        self.series = series
+        self._call = call
+        self._term = 0
+
+    async def begin_rebuild(self) -> None:
+        """Take the series' next fencing token."""
+        reply = await self._call("change.begin_rebuild", series=self.series)
+        self._term = reply["term"]
+
+    async def list_open(self, series: str) -> tuple[SeriesRecord, dict[str, ChangeRecord]]:
+        """Return a series, and its changes that are neither merged nor dropped, by id."""
+        pages = await self._read_pages(series=series)
+        return msgspec.convert(pages[0]["series"], SeriesRecord), _by_id(pages)
+
+    async def find(self, ids: Sequence[str]) -> dict[str, ChangeRecord]:
+        """Return those of the changes that the server knows, by id."""
+        pages = []
+        for start in range(0, len(ids), IDS_MAX):
+            pages += await self._read_pages(ids=ids[start : start + IDS_MAX])
+        return _by_id(pages)
+
+    async def confirm(self, revisions: Sequence[RevisionClaim], base: str) -> list[str]:
+        """Announce that a branch is about to move on top of `base`. Return the changes that it must not have."""
+        reply = await self._call("change.confirm", series=self.series, term=self._term, base=base, revisions=revisions)
+        return list(reply["refused"])
+
+    async def record(self, outcomes: Sequence[ChangeOutcome], passed: str = "") -> None:
+        """Store outcomes, and the digest of the tree that has been published."""
+        # An outcome with a diff is large, so it gets a request of its own.
+        groups = [[outcome] for outcome in outcomes if outcome.details]
+        small = [outcome for outcome in outcomes if not outcome.details]
+        groups += [small[start : start + OUTCOMES_MAX] for start in range(0, len(small), OUTCOMES_MAX)]
+        params: dict[str, str | int] = {"series": self.series, "term": self._term}
+        if passed:
+            params["passed"] = passed
+            groups = groups or [[]]
+        for group in groups:
+            await self._call("change.record", outcomes=group, **params)
+
+    async def _read_pages(self, **filters: Any) -> list[dict[str, Any]]:
+        pages = [await self._call("change.list", **filters)]
+        while cursor := pages[-1].get("nextCursor"):
+            pages.append(await self._call("change.list", cursor=cursor, **filters))
+        return pages
+
+
+def _by_id(pages: list[dict[str, Any]]) -> dict[str, ChangeRecord]:
+    return {change["id"]: msgspec.convert(change, ChangeRecord) for page in pages for change in page["changes"]}

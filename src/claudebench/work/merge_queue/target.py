@@ -1,0 +1,180 @@
+"""Merges changes of the series into the user's local target branch. Nothing is pushed to the target.
+
+A merge has two steps, so that the queue keeps running while the user reads a question. `propose_merge` takes no lock.
+`merge` then takes no patch other than the proposed ones.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.errors import ClaudeBenchError, Conflict
+from claudebench.work.change import ChangeState
+from claudebench.work.merge_queue.history import patch_digests
+from claudebench.work.merge_queue.records import RevisionClaim
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.replay import top_of
+from claudebench.work.merge_queue.view import ChangeRemoval
+from claudebench.work.model import list_names
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from claudebench.work.merge_queue.plan import CheckedSeries
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+    from claudebench.work.model import CheckResult
+
+
+class MergeProposal(NamedTuple):
+    """What a merge would do, as far as that is known without a check.
+
+    Args:
+        digests: the `digest_changes` of the changes to merge.
+        is_exact: whether the user has named the changes. Then all of them are merged, or none.
+        left_out: rejected changes and those that need them, unless `is_exact`.
+        evictions: other changes that would no longer apply afterwards.
+    """
+
+    changes: list[SeriesChange]
+    digests: dict[str, str]
+    is_exact: bool
+    left_out: list[ChangeRemoval]
+    evictions: list[ChangeRemoval]
+
+
+class MergeResult(NamedTuple):
+    """What a merge has done. `problem` is why the rest of the series could not be rebuilt afterwards, or ''."""
+
+    changes: list[SeriesChange]
+    check: CheckResult
+    left_out: list[ChangeRemoval]
+    evictions: list[ChangeRemoval]
+    problem: str = ""
+
+
+async def digest_changes(queue: MergeQueue, changes: Collection[SeriesChange]) -> dict[str, str]:
+    """Return a text for each change id that identifies its revision and patch. A rebuild does not alter it."""
+    patches = await patch_digests(queue.git, [commit for change in changes for commit in change.commits])
+    return {
+        change.id: " ".join(f"{commit.revision}:{patches[commit.id]}" for commit in change.commits)
+        for change in changes
+    }
+
+
+async def view_from_local_target(queue: MergeQueue, view: SeriesView) -> SeriesView:
+    """Return the view without the changes that the user has merged, but not yet pushed to the remote.
+
+    Raises:
+        Conflict: the local target and the remote's have diverged.
+    """
+    local = await queue.refs.read_local_target()
+    if not queue.project.remote or not local or not await queue.git.is_ahead(local, view.tips.target):
+        return view
+    if await queue.git.is_ahead(view.tips.target, local):
+        raise Conflict(f"{queue.project.target} and {queue.refs.target_name} have diverged. Pull, then merge again.")
+    return await queue.read(strict=False, target=local)
+
+
+async def propose_merge(queue: MergeQueue, view: SeriesView, change_ids: Collection[str] = ()) -> MergeProposal:
+    """Plan a merge of some changes of a `view_from_local_target`, or without ids of all that are not rejected.
+
+    Raises:
+        Conflict: a named change is rejected, or cannot do without another change.
+    """
+    wanted = change_ids or view.changes.keys()
+    plan = await queue.planner.plan(view, _exclude_others(view, wanted))
+    left_out = [removal for removal in plan.removals if removal.change.id in wanted]
+    if change_ids and left_out:
+        raise Conflict(await _explain_refusal(queue, view, left_out[0], wanted))
+    chosen = [step.source for step in plan.steps]
+    changes = view.group(chosen)
+    rest = [commit for commit in view.commits if commit.change_id not in changes]
+    afterwards = await queue.planner.plan(replace(view, commits=chosen + rest))
+    return MergeProposal(
+        changes=list(changes.values()),
+        digests=await digest_changes(queue, changes.values()),
+        is_exact=bool(change_ids),
+        left_out=left_out,
+        evictions=[removal for removal in afterwards.removals if removal not in view.removals],
+    )
+
+
+async def merge(queue: MergeQueue, proposal: MergeProposal) -> MergeResult:
+    """Check the proposed changes on the local target, move it there, and replay the rest of the series on it.
+
+    Raises:
+        Conflict: a change is no longer as proposed, or uncommitted work is in the way. Nothing is merged.
+        MergeQueuePaused: the check fails, or the remote is unusable. Nothing is merged.
+    """
+    async with queue.take_turn() as remote_view:
+        old_target = await queue.refs.read_local_target()
+        view = await view_from_local_target(queue, remote_view)
+        series = await _build_proposal(queue, view, proposal)
+        changes = view.group(series.commits)
+        claims = [RevisionClaim(id=change.id, revision=change.revision) for change in changes.values()]
+        if refused := await queue.records.confirm(claims, base=remote_view.tips.target):
+            names = list_names([changes[change_id].name for change_id in refused])
+            raise Conflict(f"Nothing was merged, because someone has rejected or dropped {names} during the check.")
+        await queue.refs.move_local_target(old_target, top_of(view.tips.target, series.commits))
+
+        failing = [removal for removal in series.removals if removal.change.id in proposal.digests]
+        result = MergeResult(list(changes.values()), series.check, [*proposal.left_out, *failing], evictions=[])
+        try:
+            rest = await queue.rebuild_in_turn(await queue.record_findings())
+        except (ClaudeBenchError, MergeQueuePaused) as error:  # the merge is done, and the next rebuild continues here
+            return result._replace(problem=str(error))
+        return result._replace(evictions=[removal for removal in rest.removals if not removal.is_recorded])
+
+
+async def _build_proposal(queue: MergeQueue, view: SeriesView, proposal: MergeProposal) -> CheckedSeries:
+    """Return the proposed changes as commits on the target that have passed the check."""
+    digests = await digest_changes(queue, [change for change in view.changes.values() if change.id in proposal.digests])
+    if altered := [change.name for change in proposal.changes if digests.get(change.id) != proposal.digests[change.id]]:
+        raise Conflict(f"Nothing was merged, because {list_names(altered)} changed meanwhile. Review again.")
+    others = _exclude_others(view, proposal.digests)
+    if not proposal.is_exact:
+        return await queue.planner.build_passing(view, others)
+
+    series = await queue.planner.build(view, others)
+    queue.checks.forget_failures()
+    for removal in series.removals:
+        if removal.change.id in proposal.digests:
+            raise Conflict(await _explain_refusal(queue, view, removal, proposal.digests))
+    if series.check.has_failed:
+        description = queue.planner.describe(view, series.commits)
+        raise MergeQueuePaused(
+            f"Nothing was merged, because the check fails on {description}. "
+            "If another change is needed, merge them together.",
+            series.check,
+        )
+    return series
+
+
+def _exclude_others(view: SeriesView, wanted: Collection[str]) -> list[ChangeRemoval]:
+    """Return the changes that are not wanted or are rejected, so that a plan omits them and their dependants."""
+    excluded = []
+    for change in view.changes.values():
+        if change.id not in wanted:
+            excluded.append(ChangeRemoval(change, ChangeState.EVICTED, "was not chosen"))
+        elif not change.record.accepts(change.revision):
+            excluded.append(ChangeRemoval(change, ChangeState.EVICTED, "was rejected, and is not revised yet"))
+    return excluded
+
+
+async def _explain_refusal(queue: MergeQueue, view: SeriesView, removal: ChangeRemoval, wanted: Collection[str]) -> str:
+    """Return why a chosen change cannot be merged, with the earlier changes that it may need."""
+    change = removal.change
+    message = f"Nothing was merged, because {change.name} {removal.reason}."
+    if not change.record.accepts(change.revision):
+        return message
+    needed = []
+    earlier = view.commits[: view.commits.index(change.commits[-1])]
+    for other in view.group(commit for commit in earlier if commit.change_id not in wanted).values():
+        paths: set[str] = set()
+        for commit in other.commits:
+            paths |= await queue.replayer.list_paths(commit.parent, commit.id)
+        if other.name in change.record.depends_on or not paths.isdisjoint(removal.conflicts):
+            needed.append(other.name)
+    return f"{message} Merge it together with {list_names(needed)}." if needed else message

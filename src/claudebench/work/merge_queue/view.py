@@ -1,0 +1,265 @@
+"""Compares the landing branch with the target and with the server's records. Nothing here writes.
+
+Git is the authority on what the series contains, and the server on what the user has decided. They differ after a
+kill, and after the user has merged or moved a branch by hand.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from graphlib import TopologicalSorter
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
+from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
+from claudebench.work.merge_queue.merged import find_merged
+from claudebench.work.model import LANDED, fit
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from claudebench.work.change import SeriesRecord
+    from claudebench.work.git import Git
+    from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.merge_queue.merged import MergedCommits
+    from claudebench.work.merge_queue.records import ChangeRecords
+    from claudebench.work.merge_queue.refs import LandingRefs, Tips
+
+RECENT_MERGES = 100  # the target's latest changes, which are compared with the user's decisions
+TITLE_BYTES_MAX = 200
+REASON_BYTES_MAX = 1_000
+
+
+class SeriesChange(NamedTuple):
+    """A change with its commits, oldest first. If the server does not know it, `record` has only the id."""
+
+    record: ChangeRecord
+    commits: list[SeriesCommit]
+
+    @property
+    def id(self) -> str:
+        """The change's id."""
+        return self.record.id
+
+    @property
+    def revision(self) -> int:
+        """The latest revision among the commits."""
+        return max(commit.revision for commit in self.commits)
+
+    @property
+    def name(self) -> str:
+        """What the user calls the change: its task's id, or its own id if it has no task on this server."""
+        return self.record.task_id or self.id
+
+    @property
+    def saved_branch(self) -> str:
+        """The branch that keeps these commits when they leave the series."""
+        return saved_branch_name(self.record.task_id, self.id, self.revision)
+
+    def outcome(self, state: ChangeState, reason: str = "") -> ChangeOutcome:
+        """Return the report for the server that these commits have reached a state."""
+        return ChangeOutcome(
+            id=self.id,
+            task_id=self.commits[0].task_id,
+            title=fit(self.commits[0].subject, TITLE_BYTES_MAX),
+            state=state,
+            revision=self.revision,
+            commits=[commit.id for commit in self.commits],
+            reason=fit(reason, REASON_BYTES_MAX),
+        )
+
+
+class ChangeRemoval(NamedTuple):
+    """A change that leaves the series. `reason` continues a sentence that starts with the change's name."""
+
+    change: SeriesChange
+    state: ChangeState
+    reason: str
+    conflicts: Sequence[str] = ()
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the server already knows of the removal."""
+        return self.change.record.removed_revision >= self.change.revision
+
+
+@dataclass(slots=True, kw_only=True)
+class SeriesView:
+    """The series at one moment.
+
+    Args:
+        commits: the unmerged commits that stay in the series, in order.
+        changes: the same commits, by change id.
+        removals: the changes that must leave it, whether or not they would apply.
+        findings: landings and merges that git shows, and the server has not recorded.
+        elsewhere: changes that should be in the series, but whose commits this clone has never had.
+        is_linear: False if the branch has merge commits, which a rebuild omits.
+    """
+
+    tips: Tips
+    series: SeriesRecord
+    records: dict[str, ChangeRecord]
+    commits: list[SeriesCommit] = field(default_factory=list)
+    changes: dict[str, SeriesChange] = field(default_factory=dict)
+    removals: list[ChangeRemoval] = field(default_factory=list)
+    findings: list[ChangeOutcome] = field(default_factory=list)
+    elsewhere: list[ChangeRecord] = field(default_factory=list)
+    is_linear: bool = True
+
+    @property
+    def needs_rebuild(self) -> bool:
+        """Whether the landing branch is anything other than the target followed by `commits`."""
+        parents = [*(commit.parent for commit in self.commits), self.tips.published]
+        expected = [self.tips.target, *(commit.id for commit in self.commits)]
+        return parents != expected or bool(self.removals)
+
+    def group(self, commits: Iterable[SeriesCommit]) -> dict[str, SeriesChange]:
+        """Return the changes to which commits belong, by id."""
+        changes: dict[str, SeriesChange] = {}
+        for commit in commits:
+            record = self.records.get(commit.change_id) or ChangeRecord(id=commit.change_id)
+            changes.setdefault(record.id, SeriesChange(record, [])).commits.append(commit)
+        return changes
+
+
+class BranchFacts(NamedTuple):
+    """What git alone shows at two tips. `target_revisions` has the revisions in the target's trailers, by change id."""
+
+    tips: Tips
+    commits: list[SeriesCommit]
+    is_linear: bool
+    merged: MergedCommits
+    target_revisions: dict[str, int]
+
+
+class SeriesReader:
+    """Builds a `SeriesView`. Git's history is read again only after a branch has moved."""
+
+    def __init__(self, git: Git, refs: LandingRefs, records: ChangeRecords) -> None:
+        self._git = git
+        self._refs = refs
+        self._records = records
+        self._facts: BranchFacts | None = None
+
+    async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
+        """Return the view. Without `strict`, the remote may be unreachable. `target` replaces the target's tip."""
+        # A landing is recorded after the branch has moved, so in this order git has every recorded landing.
+        series, records = await self._records.list_open(self._records.series)
+        if series.name != self._refs.local_series:  # work may have landed here before the remote was chosen
+            _, local_records = await self._records.list_open(self._refs.local_series)
+            records |= local_records
+        expected = [record for record in records.values() if record.is_in_series]
+        tips = await self._refs.read(strict=strict)
+        facts = await self._read_facts(tips._replace(target=target or tips.target), series.bases)
+        mentioned = {commit.change_id for commit in facts.commits}
+        mentioned.update(islice(facts.target_revisions, RECENT_MERGES))
+        records |= await self._records.find(sorted(mentioned - records.keys()))
+
+        view = SeriesView(tips=facts.tips, series=series, records=records, is_linear=facts.is_linear)
+        on_branch = view.group(facts.commits)
+        _report_trailers(view, facts.target_revisions)
+        for change in on_branch.values():
+            if remaining := await self._find_remaining(view, change, facts):
+                view.changes[change.id] = remaining
+        staying = {commit.id for change in view.changes.values() for commit in change.commits}
+        view.commits = [commit for commit in facts.commits if commit.id in staying]
+        for change in view.changes.values():
+            if not change.record.merged_revision < change.revision <= change.record.landed_revision:
+                view.findings.append(change.outcome(ChangeState.LANDED))
+
+        missing = []
+        for record in expected:
+            branch_revision = on_branch[record.id].revision if record.id in on_branch else 0
+            if record.landed_revision > max(branch_revision, facts.target_revisions.get(record.id, 0)):
+                missing.append(record)
+        if missing:
+            await self._explain_missing(view, missing, facts)
+        return view
+
+    async def _read_facts(self, tips: Tips, bases: list[str]) -> BranchFacts:
+        earlier = self._facts
+        if earlier and earlier.tips == tips:
+            return earlier
+        reading = read_series(self._git, tips.landed or tips.target, tips.target, self._refs.target_ref, bases)
+        if earlier and earlier.tips.target == tips.target:
+            content = await reading
+            revisions = earlier.target_revisions
+        else:
+            content, revisions = await asyncio.gather(reading, read_merged_revisions(self._git, tips.target))
+        merged = await find_merged(self._git, content.commits, tips.target)
+        self._facts = BranchFacts(tips, content.commits, content.is_linear, merged, revisions)
+        return self._facts
+
+    async def _find_remaining(self, view: SeriesView, change: SeriesChange, facts: BranchFacts) -> SeriesChange | None:
+        """Return the part of a change that stays in the series. Add the rest to the view's findings and removals."""
+        record = change.record
+        merged_revision = await self._find_merged_revision(change, facts)
+        merged = [commit for commit in change.commits if commit.revision <= merged_revision]
+        unmerged = [commit for commit in change.commits if commit.revision > merged_revision]
+        if merged and merged_revision > record.merged_revision:
+            finding = SeriesChange(record, merged).outcome(ChangeState.MERGED)
+            finding.merged_into = view.tips.target
+            view.findings.append(finding)
+        if not unmerged:
+            return None
+
+        # If the target has an earlier revision, the small difference is the correction, which must not be lost.
+        if not merged_revision and all(commit.id in facts.merged.probable for commit in unmerged):
+            reason = f"is probably merged: {self._refs.target_name} has nearly all its lines"
+            view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
+            return None
+        removed = [commit for commit in unmerged if commit.revision <= record.removed_revision]
+        if removed:
+            state = ChangeState.DROPPED if removed[-1].revision <= record.dropped_revision else ChangeState.EVICTED
+            view.removals.append(ChangeRemoval(SeriesChange(record, removed), state, f"was {state}"))
+        remaining = [commit for commit in unmerged if commit.revision > record.removed_revision]
+        return SeriesChange(record, remaining) if remaining else None
+
+    async def _find_merged_revision(self, change: SeriesChange, facts: BranchFacts) -> int:
+        """Return the latest revision of a change that the target has, or 0."""
+        record = change.record
+        revision = facts.target_revisions.get(change.id, 0)
+        # The record is outdated if the user has reset the target since.
+        if record.merged_revision > revision and await self._has_commit(facts.tips.target, record.merged_into):
+            revision = record.merged_revision
+
+        def is_merged(commit: SeriesCommit) -> bool:
+            if commit.revision <= revision or commit.id in facts.merged.certain:
+                return True
+            # A rejected change cannot be set aside for the user, because its agent is already correcting it.
+            return record.awaits_revision and commit.id in facts.merged.probable
+
+        return max([revision, *(commit.revision for commit in takewhile(is_merged, change.commits))])
+
+    async def _has_commit(self, tip: str, commit: str) -> bool:
+        resolved = await self._git.resolve(f"{commit}^{{commit}}")
+        return bool(resolved) and not await self._git.is_ahead(resolved, tip)
+
+    async def _explain_missing(self, view: SeriesView, missing: list[ChangeRecord], facts: BranchFacts) -> None:
+        """Add the changes that the branch has lost to the view. They are merged, or else they are set aside."""
+        found = await read_commits(self._git, [commit for record in missing for commit in record.commits])
+        by_id = {commit.id: commit for commit in found}
+        order = TopologicalSorter({commit.id: [commit.parent] for commit in found}).static_order()
+        commits = [by_id[commit_id] for commit_id in order if commit_id in by_id]
+        facts = facts._replace(merged=await find_merged(self._git, commits, view.tips.target))
+        for record in missing:
+            if not record.commits or not by_id.keys() >= set(record.commits):
+                view.elsewhere.append(record)
+                continue
+            change = SeriesChange(record, [by_id[commit_id] for commit_id in record.commits])
+            if remaining := await self._find_remaining(view, change, facts):
+                state = ChangeState.EVICTED if record.awaits_revision else ChangeState.SET_ASIDE
+                view.removals.append(ChangeRemoval(remaining, state, f"was removed from {LANDED} by hand"))
+
+
+def _report_trailers(view: SeriesView, target_revisions: dict[str, int]) -> None:
+    """Add a finding for each revision that the target names, and that the server does not know to be merged."""
+    for record in view.records.values():
+        revision = target_revisions.get(record.id, 0)
+        if record.merged_revision < revision <= record.revision:
+            finding = ChangeOutcome(
+                id=record.id, state=ChangeState.MERGED, revision=revision, merged_into=view.tips.target
+            )
+            view.findings.append(finding)
