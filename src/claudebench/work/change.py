@@ -88,6 +88,13 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True):
         return self.landed_revision > max(self.removed_revision, self.merged_revision)
 
     @property
+    def is_done(self) -> bool:
+        """Whether the task needs no more work: its latest landed revision is accepted, and in the series or merged."""
+        if self.landed_revision <= max(self.rejected_revision, self.dropped_revision):
+            return False
+        return self.is_in_series or self.merged_revision >= self.landed_revision
+
+    @property
     def awaits_revision(self) -> bool:
         """Whether the user has rejected the change, and no later revision has landed."""
         return self.rejected_revision > 0 and self.rejected_revision >= self.landed_revision

@@ -31,10 +31,15 @@ OWN_IDENTITY = {
     "GIT_COMMITTER_EMAIL": "claudebench@localhost",
 }
 ERROR_CHARACTERS_MAX = 500
+ERROR_BYTES_MAX = 4_000
 
 
 class GitError(Exception):
-    """A git command failed. The message is what it printed."""
+    """A git command failed. The message is one line; `output` has more of what git printed."""
+
+    def __init__(self, message: str, output: str = "") -> None:
+        super().__init__(message)
+        self.output = output
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +88,10 @@ class Git:
                 os.killpg(process.pid, signal.SIGTERM)  # also ends ssh and gpg, and lets git remove its lock files
             raise
         if process.returncode not in codes:
-            raise GitError(f"git {arguments[0]} failed: {_summarise_errors(errors)}")
+            raise GitError(
+                f"git {arguments[0]} failed: {_summarise_errors(errors)}",
+                errors[-ERROR_BYTES_MAX:].decode(errors="replace"),
+            )
         return os.fsdecode(output).removesuffix("\n")
 
     async def resolve(self, name: str) -> str:

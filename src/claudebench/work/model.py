@@ -21,7 +21,8 @@ DIFF_BYTES_MAX = 200_000
 CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
 FILES_BYTES_MAX = 12_000
-SHORT_BYTES_MAX = 2_000  # for comments, warnings and reasons
+REASON_BYTES_MAX = 1_000
+SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
 NAMES_SHOWN = 5
 

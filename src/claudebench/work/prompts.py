@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.model import LANDED
@@ -10,11 +9,13 @@ from claudebench.work.model import LANDED
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from claudebench.work.change import ChangeRecord
     from claudebench.work.model import CheckResult, Feedback
     from claudebench.work.worktrees.worktrees import Worktree
 
 COMMENTS_MAX = 20
 NAMES_MAX = 50
+SLOW_CHECK_S = 60  # if every agent ran a slower check, they would take the machine from the merge queue
 RULES = """\
 Work only in this directory. It is a Git worktree for this task alone, and has the finished work of other agents. \
 Leave your change in the files: you need not commit, and must not push, merge, rebase or switch branches.
@@ -24,10 +25,22 @@ SUMMARY = "Your last summary becomes the commit body. Let it describe the whole 
 WITH_CHECK = """\
 When you end, your change is put on top of the other work, and `{}` must pass there. Run it yourself first, in the top \
 directory, and do not delete or skip tests to make it pass."""
+WITH_SLOW_CHECK = """\
+When you end, your change is put on top of the other work, and `{}` must pass there. It is slow, so run only the tests \
+that your change affects. Do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "When you end, your change is put on top of the other work. No check runs, so test it yourself."
 
 
-def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_resumed: bool = False) -> str:
+def describe_check(command: str, usual_s: float) -> str:
+    """Return the rule about the check for `write_prompt`. `usual_s` is how long the check takes."""
+    if not command:
+        return WITHOUT_CHECK
+    return (WITH_SLOW_CHECK if usual_s >= SLOW_CHECK_S else WITH_CHECK).format(command)
+
+
+def write_prompt(
+    task: Mapping[str, Any], change: ChangeRecord, worktree: Worktree, check_rule: str, *, is_resumed: bool = False
+) -> str:
     """Return the prompt for one run of an agent. The rules are left out if it resumes a conversation."""
     feedback = task.get("feedback", {})
     dependencies = [_as_item(f"{other['id']} {other['text']}\n{other['summary']}") for other in task["dependencies"]]
@@ -42,21 +55,30 @@ def write_prompt(task: Mapping[str, Any], worktree: Worktree, check: str, *, is_
         sections.append("\n".join(["It builds on these completed tasks:", *dependencies]))
     if comments:
         sections.append("\n".join(["Comments on the task, with the answers to questions, oldest first:", *comments]))
-    if commit := _rejected_commit(task):
-        sections.append(f"An earlier change for this task was rejected and reverted: git show {commit}")
-    if worktree.state.agent:
+    sections.append(_describe_decision(change))
+    if not worktree.is_new or feedback or change.saved_branch:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
+    if manifests := ", ".join(worktree.stale_manifests[:NAMES_MAX]):
+        sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
     if not is_resumed:
-        sections.append(RULES.format(check=WITH_CHECK.format(check) if check else WITHOUT_CHECK))
+        sections.append(RULES.format(check=check_rule))
     sections += [feedback.get("text", ""), feedback.get("output", ""), SUMMARY]
     return "\n\n".join(filter(None, sections))
 
 
-def _rejected_commit(task: Mapping[str, Any]) -> str:
-    """Return the commit with which a task landed before it was rejected, or ''."""
-    change = task["metadata"].get("change")
-    commit = str(change.get("commit")) if isinstance(change, dict) else ""
-    return commit if re.fullmatch(r"[0-9a-f]+", commit) else ""  # any holder of the task can write its metadata
+def _describe_decision(change: ChangeRecord) -> str:
+    """Return what the user has decided about the change's last landed revision, or ''."""
+    show = f"git show {' '.join(commit[:12] for commit in change.commits)}"
+    if not change.commits:
+        return ""
+    if change.dropped_revision >= change.landed_revision:
+        return f"The user dropped an earlier change for this task, so it is not in this directory. To see it: {show}"
+    if change.awaits_revision:
+        return (
+            "The user has reviewed the change for this task, and wants it revised as the latest comments say. "
+            f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}"
+        )
+    return ""
 
 
 def _as_item(text: str) -> str:
@@ -64,8 +86,11 @@ def _as_item(text: str) -> str:
     return "- " + "\n  ".join(text.rstrip().splitlines())
 
 
-def describe_conflict(files: list[str], *, has_markers_left: bool = False) -> Feedback:
-    """Return the feedback about files with new conflicts, or with conflict markers that the agent has left."""
+def describe_conflict(files: list[str], *, has_markers_left: bool = False, earlier: Feedback | None = None) -> Feedback:
+    """Return the feedback about files with new conflicts, or with conflict markers that the agent has left.
+
+    If the `earlier` feedback is about a failure that is not repaired yet, it follows.
+    """
     files = files[:NAMES_MAX]
     cause = "Conflict markers are still in it" if has_markers_left else f"It conflicts with newer work on {LANDED}"
     text = (
@@ -74,14 +99,28 @@ def describe_conflict(files: list[str], *, has_markers_left: bool = False) -> Fe
         "Git does not list them, and no git command is needed. A file without markers is binary, or was deleted on "
         "one side; make sure that it is right. Then do whatever else the task still needs."
     )
-    return {"kind": "conflict", "text": text, "files": files, "output": ""}
+    output = ""
+    if earlier and earlier.get("kind") != "conflict":
+        text += f"\n\n{earlier['text']}"
+        output = earlier["output"]
+    return {"kind": "conflict", "text": text, "files": files, "output": output}
 
 
-def describe_failure(check: CheckResult) -> Feedback:
-    """Return the feedback about a failed check."""
+def describe_failure(check: CheckResult, *, was_overtaken: bool = False) -> Feedback:
+    """Return the feedback about a failed check. `was_overtaken` means that the change passes without newer work."""
+    cause = "passes with it alone, but fails together with newer work" if was_overtaken else "fails with it"
     text = (
-        f"Your change has not landed yet. `{check.command}` fails with it, and passes without it. This directory now "
-        "has the newest work of the others, too. The check ran in a clean checkout, without your ignored files. "
+        f"Your change has not landed yet. `{check.command}` {cause}. This directory now has the newest work of the "
+        "others, too. The check ran in a clean checkout, without your ignored files. "
         "Find the cause and repair it. The end of the output:"
     )
     return {"kind": "check failed", "text": text, "files": [], "output": check.output}
+
+
+def describe_refusal(push: CheckResult) -> Feedback:
+    """Return the feedback about a push that the remote has declined."""
+    text = (
+        "Your change has not landed yet. It passes the check, but the Git host refuses it. Remove the cause from the "
+        "files or from your summary. Earlier commits in this directory are not pushed. The host's reply:"
+    )
+    return {"kind": "push refused", "text": text, "files": [], "output": push.output}

@@ -5,20 +5,19 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
 from claudebench.amounts import Amount, describe_usage
-from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.errors import SettingsError, join_names
 from claudebench.machine import project
 from claudebench.work.git import GitError
-from claudebench.work.leased_lock import LeasedLock
-from claudebench.work.merge_queue.branch import MergeQueue
+from claudebench.work.merge_queue.plan import TargetFails
+from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED
 from claudebench.work.programs.budgets import WorkerBudgets
@@ -26,7 +25,8 @@ from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.review import GROUPS
-from claudebench.work.runner import MergeQueueRunner
+from claudebench.work.runner.runner import MergeQueueRunner
+from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
 from claudebench.worker.job import AskUser, ReleaseTask, SplitTask
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
@@ -37,12 +37,14 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.model import CheckResult, TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.worktrees.checkout import Checkout
     from claudebench.work.worktrees.worktrees import Worktrees
     from claudebench.worker.job import Job
 
-LOCK_LEASE_S = 6.0  # how long a crashed machine blocks the merge queue of the others
+    TaskExecutor = Callable[[Job], Awaitable[dict[str, Any]]]
+
 STOP_WITHIN_S = 30.0  # how long running tasks may continue after a stop signal
 CANCELLED = {
     "lost": ("cancelled", "the task was cancelled or has another worker"),
@@ -64,6 +66,8 @@ class WorkerPlan:
         from_members: the other users whose tasks it also runs (`--from`).
         timeout_s: the time limit of one run of a program.
         budget: the budget of the whole run, such as `10usd`.
+        repair_task: the task that runs first if the target fails the check. With '', one is created; with None, the
+            worker pauses.
     """
 
     programs: Sequence[Program]
@@ -77,6 +81,7 @@ class WorkerPlan:
     from_members: Sequence[str] = ()
     timeout_s: float | None = None
     budget: str | None = None
+    repair_task: str | None = None
     until_empty: bool = False
 
 
@@ -99,6 +104,12 @@ class WorkerReporter(Protocol):
 
     def set_line(self, job: Job, line: str) -> None:
         """Show a task's latest line of output."""
+
+    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
+        """Show what a task is doing or waiting for. `agent` is the program that works on it, if one does."""
+
+    def set_check(self, description: str) -> None:
+        """Show what is being checked. The description is '' when the check has ended."""
 
     def end(self, job: Job, outcome: str, reason: str = "") -> None:
         """Report the end of an attempt. `outcome` is empty if it has been reported already."""
@@ -142,23 +153,13 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
 
     Return whether the run has succeeded. Only a run with `until_empty` can fail.
     """
-    async with client:
+    async with client, AsyncExitStack() as merge_queue:
         programs = _create_program_runner(client, plan, reporter)
         failure_before_run = await _find_last_failure(client)  # this also fails early if the server is unreachable
-        run_task = programs.run
         if plan.worktrees:
-            runner = await _start_merge_queue(programs, plan.worktrees, plan.agent_names, reporter)
-            run_task = runner.run
-        loop = TaskLoop(
-            client,
-            f"{plan.name}-{secrets.token_hex(4)}",
-            partial(_run_and_report, run_task, reporter),
-            concurrency=plan.max_concurrency,
-            roles=list(plan.roles),
-            types=list(plan.types),
-            from_members=list(plan.from_members),
-        )
-        loop.is_patient = plan.worktrees is not None  # with `until_empty`, also wait for tasks that will be ready soon
+            loop = await merge_queue.enter_async_context(_start_merge_queue(programs, plan.worktrees, plan, reporter))
+        else:
+            loop = _create_loop(client, plan, partial(_run_and_report, programs.run, reporter), plan.max_concurrency)
 
         if not plan.until_empty:
             reporter.waiting(client.workspace_url)
@@ -212,62 +213,62 @@ async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:
     return task["id"], task["epoch"]
 
 
-async def _start_merge_queue(
-    programs: ProgramRunner, worktrees: Worktrees, agent_names: Sequence[str], reporter: WorkerReporter
-) -> MergeQueueRunner:
-    """Create the merge queue, and run the check once before any agent starts. If that fails, it starts paused."""
-    settings = worktrees.project
-    # With a remote, workers on other machines land on the same branch, so a lock on the server makes them take turns.
-    shared_lock = partial(_hold_shared_lock, programs.client) if settings.remote else None
-    merge_queue = MergeQueue(worktrees, shared_lock)
-    runner = MergeQueueRunner(programs, worktrees, merge_queue, reporter.report)
-    try:
-        with reporter.progress(f"running {settings.check or 'git'}"):
-            check = await merge_queue.verify()
-    except MergeQueuePaused as error:
-        runner.pause(error)
-        return runner
-    except GitError as error:
-        raise SettingsError(str(error)) from None
-
-    checked_branch = LANDED if await merge_queue.pending() else settings.target
-    if settings.check:
-        message = f"the check passes on {checked_branch} ({check.seconds:.0f} s)"
-    else:
-        message = "no check: work lands unchecked"
-    if agent_names:
-        verb = "are" if len(agent_names) > 1 else "is"
-        message += f" · {join_names(agent_names)} {verb} guarded"
-    reporter.announce("ready", message)
-    return runner
+def _create_loop(client: AsyncClient, plan: WorkerPlan, execute: TaskExecutor, tasks_max: int) -> TaskLoop:
+    return TaskLoop(
+        client,
+        f"{plan.name}-{secrets.token_hex(4)}",
+        execute,
+        concurrency=tasks_max,
+        roles=list(plan.roles),
+        types=list(plan.types),
+        from_members=list(plan.from_members),
+    )
 
 
 @asynccontextmanager
-async def _hold_shared_lock(client: AsyncClient) -> AsyncIterator[None]:
-    """Hold the server lock that lets one machine at a time check and land a change.
-
-    The lock only avoids wasted checks, because git refuses an outdated push anyway. So server errors are ignored.
-    """
-    lock = LeasedLock(client, "landing", LOCK_LEASE_S)
-
-    async def renew() -> None:
-        with suppress(ClaudeBenchError):
-            await lock.keep()
-
-    with suppress(ClaudeBenchError):
-        await lock.acquire(inf)
-    renewals = asyncio.create_task(renew())
+async def _start_merge_queue(
+    programs: ProgramRunner, worktrees: Worktrees, plan: WorkerPlan, reporter: WorkerReporter
+) -> AsyncIterator[TaskLoop]:
+    """Yield a task loop whose changes land. The check runs once first; if it fails, the loop starts paused."""
+    client = programs.client
+    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
+    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
+    repair = TargetRepair(runner)
+    loop = _create_loop(client, plan, partial(_run_and_report, repair.run, reporter), runner.slots.tasks_max)
+    loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
+    runner.slots.loop = loop
     try:
-        yield
-    finally:
-        renewals.cancel()
-        with suppress(ClaudeBenchError):
-            await lock.release()
+        with reporter.progress(f"running {queue.project.check or 'git'}"):
+            series = await queue.verify()
+    except MergeQueuePaused as error:
+        if isinstance(error, TargetFails) and plan.repair_task is not None:
+            task_id = await choose_repair_task(client, plan.repair_task, queue.refs.target_name, error)
+            repair.begin(loop, task_id, error)
+            reporter.announce("repair", f"the check fails on {queue.refs.target_name} · {task_id} repairs it first")
+        else:
+            runner.pause(error)
+    except GitError as error:
+        raise SettingsError(str(error)) from None
+    else:
+        checked_branch = LANDED if series.commits else queue.project.target
+        reporter.announce("ready", _describe_start(series.check, checked_branch, plan.agent_names))
+    async with runner.lander.running():
+        yield loop
 
 
-async def _run_and_report(
-    run_task: Callable[[Job], Awaitable[dict[str, Any]]], reporter: WorkerReporter, job: Job
-) -> dict[str, Any]:
+def _describe_start(check: CheckResult, branch: str, agent_names: Sequence[str]) -> str:
+    message = "no check: work lands unchecked"
+    if check.command:
+        message = f"the check passes on {branch} ({check.seconds:.0f} s)"
+    if check.flaky_output:
+        message += ", but only at the second try"
+    if agent_names:
+        verb = "are" if len(agent_names) > 1 else "is"
+        message += f" · {join_names(agent_names)} {verb} guarded"
+    return message
+
+
+async def _run_and_report(run_task: TaskExecutor, reporter: WorkerReporter, job: Job) -> dict[str, Any]:
     reporter.start(job)
     try:
         result = await run_task(job)

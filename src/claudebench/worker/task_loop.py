@@ -122,6 +122,7 @@ class TaskLoop:
         self._waits_out_pause = True  # with `until_empty`: whether a paused loop waits instead of ending
         self._next_check_s = 0.0  # when `_is_out_of_work` may query the server again
         self.is_patient = False  # with `until_empty`: also wait for tasks that will probably be ready soon
+        self.only_task = ""  # while this is a task's id, no other task is claimed
         self.stop_within_s = 30.0  # the grace period when the loop stops itself
         self._registration: dict[str, Any] = {
             "roles": list(roles),
@@ -412,6 +413,8 @@ class TaskLoop:
                 "task.claim", idempotency_key="", waitMs=wait_ms, **self._claim_params(free_slots)
             )
             self._accept(reply, free_slots, was_idle=was_idle)
+            if self.only_task:  # the server answers such a claim at once
+                await asyncio.sleep(HEARTBEAT_S)
             if self._is_shared and self._is_drained:
                 await self._warn_of_unserved_members()
         except ClaudeBenchError as error:
@@ -450,6 +453,8 @@ class TaskLoop:
             self._cancel(running, "lost")
 
     def _claim_params(self, free_slots: int) -> dict[str, Any]:
+        if self.only_task:
+            return {"awaited": [self.only_task], **self._instance_params}
         return {"maxTasks": min(free_slots, CLAIMS_MAX), **self._instance_params}
 
     def _accept(self, reply: Any, free_slots: int, *, was_idle: bool) -> None:

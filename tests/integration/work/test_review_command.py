@@ -10,6 +10,7 @@ from uuid import uuid4
 import msgspec
 import pytest
 import pytest_asyncio
+from claudebench.work.merge_queue.branch import MergeQueue
 from tests.integration.command_line import CommandResult, run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 from tests.support.sample_changes import (
@@ -23,7 +24,6 @@ from tests.support.sample_changes import (
 )
 
 from claudebench.machine import project
-from claudebench.work.merge_queue.branch import MergeQueue
 from claudebench.work.model import DIFF_BYTES_MAX, LANDED, Snapshot
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from contextlib import AbstractContextManager
 
+    from claudebench.work.model import TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.worktrees.checkout import Checkout
     from claudebench.worker.job import Job
@@ -83,6 +84,12 @@ class WorkerDisplay:
         """Show a line of output, unless the program has ended."""
         if job in self._running:
             self._running[job] = self._running[job]._replace(latest_line=line)
+
+    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
+        self.set_line(job, f"{agent} {stage}".strip())
+
+    def set_check(self, description: str) -> None:
+        pass
 
     def end(self, job: Job, outcome: str, reason: str = "") -> None:
         """Remove a task from the live table, count a failure, and print the outcome ('' if already reported)."""
@@ -142,6 +149,7 @@ class WorkerOptions(NamedTuple):
     check: str | None = None
     remote: str | None = None
     budget: str | None = None
+    repair: str | None = None
     from_: str = ""
 
 
@@ -157,7 +165,7 @@ from_option = click.option(
     nargs=-1,
     help="Program to run instead of the installed agents. {id}, {text} and {description} in arguments are replaced.",
 )
-@click.option("--agents", "concurrency", type=click.IntRange(1, 100), help="Number of tasks at once [default: 1].")
+@click.option("--agents", "concurrency", type=click.IntRange(1, 100), help="Number of agents at once [default: 1].")
 @click.option("--agent", "names", metavar="NAME", multiple=True, help="Use only this agent, such as codex. Repeatable.")
 @click.option("--setup", metavar="CMD", help="Command that prepares a new worktree. It is remembered.")
 @click.option("--check", metavar="CMD", help="Command that each change must pass, or '' for none. It is remembered.")
@@ -165,6 +173,13 @@ from_option = click.option(
 @click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
 @click.option(
     "--budget", metavar="AMOUNT", help="Stop when the agents have used this much, such as 10usd or 5M tokens."
+)
+@click.option(
+    "--repair",
+    metavar="[ID]",
+    is_flag=False,
+    flag_value="",
+    help="If the check fails on your branch, let an agent fix that first: as this task, or as a new one.",
 )
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing can run any more; with 1 unless everything has landed."
@@ -354,6 +369,7 @@ def _create_plan(
         from_members=_split_names(options.from_),
         timeout_s=_time_limit_s(options.timeout),
         budget=options.budget,
+        repair_task=options.repair,
         until_empty=options.until_empty,
     )
 

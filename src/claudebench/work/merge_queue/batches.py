@@ -18,7 +18,7 @@ from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
-from claudebench.work.merge_queue.queue import RevisionsRefused
+from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushRefused
 from claudebench.work.merge_queue.replay import ReplayStep
@@ -65,6 +65,7 @@ class RevisionSubmission:
     revision: int
     snapshot: Snapshot
     message: str
+    agent: str = ""
     is_repair: bool = False
     on_state: Callable[[ChangeState], Awaitable[None]]
 
@@ -281,11 +282,13 @@ class BatchLander:
 
     async def _publish(self, view: SeriesView, series: CheckedSeries) -> None:
         """Land the batch, and allow a larger one."""
-        claims = [
-            RevisionClaim(id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch)
-            for entry in self._batch
-        ]
-        await self._queue.publish(view, series, claims)
+        revisions = []
+        for entry in self._batch:
+            claim = RevisionClaim(
+                id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch
+            )
+            revisions.append(NewRevision(claim, entry.submission.agent))
+        await self._queue.publish(view, series, revisions)
         for entry in self._batch:
             entry.answer(LandingVerdict("landed", series.check))
         self._was_last_verdict_bad = False

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 class TargetFails(MergeQueuePaused):
     """Raised when the check fails on the target, without any change."""
 
+    check: CheckResult
+
 
 class RebuildPlan(NamedTuple):
     """The steps of a new series, its final tree, and the changes that are not in it."""

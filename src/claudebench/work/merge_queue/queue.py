@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import inf
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ChangeOutcome, ChangeState
@@ -51,6 +51,13 @@ class QueueReporter(Protocol):
 
     def announce(self, event: str, text: str) -> None:
         """Report an event, such as `evicted`, with a sentence for the user."""
+
+
+class NewRevision(NamedTuple):
+    """A revision that a rebuild adds to the series, and the name of the agent that wrote it."""
+
+    claim: RevisionClaim
+    agent: str
 
 
 class RevisionsRefused(Exception):
@@ -174,7 +181,7 @@ class MergeQueue:
         await self.records.record(view.findings)
         return await self.read()
 
-    async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[RevisionClaim] = ()) -> None:
+    async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
         """Move the landing branch to a series that has passed. `new` are its new revisions. This needs the turn.
 
         Raises:
@@ -182,15 +189,19 @@ class MergeQueue:
             PushRefused: the remote has declined the commits.
             Stale: someone else has moved the branch or begun a rebuild.
         """
-        new_ids = {claim["id"] for claim in new}
+        agents = {claim["id"]: agent for claim, agent in new}
         changes = view.group(series.commits).values()
         landings = await asyncio.gather(
-            *(self._describe_landing(change, series.check) for change in changes if change.id in new_ids)
+            *(
+                self._describe_landing(change, series.check, agents[change.id])
+                for change in changes
+                if change.id in agents
+            )
         )
         for change in changes:
             outcome = change.outcome(ChangeState.LANDED)
             is_outdated = change.record.commits != outcome.commits or change.record.series != self.records.series
-            if is_outdated and change.id not in new_ids:
+            if is_outdated and change.id not in agents:
                 landings.append(outcome)
         if not view.is_linear:
             await self.refs.back_up(view.tips.landed, f"The merge commits of {LANDED} are left out")
@@ -198,15 +209,16 @@ class MergeQueue:
 
         top = top_of(view.tips.target, series.commits)
         async with self._publishing:
-            if refused := await self.records.confirm(new, base=view.tips.target):
+            if refused := await self.records.confirm([claim for claim, _ in new], base=view.tips.target):
                 raise RevisionsRefused(refused)
             await self.refs.swap(view.tips.published, top)
             await self.records.record(landings, passed=await self.checks.digest(top))
 
-    async def _describe_landing(self, change: SeriesChange, check: CheckResult) -> ChangeOutcome:
+    async def _describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
         outcome = change.outcome(ChangeState.LANDED)
         outcome.details = await self.describe(change)
         outcome.details.check = check
+        outcome.details.agent = agent
         return outcome
 
     async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:

@@ -215,7 +215,7 @@ class LandingRefs:
             if files := ", ".join(re.findall(r"(?:by merge|in them): (.*?) (?:Please |Aborting)", str(error))):
                 raise Conflict(f"Uncommitted work in {path} is in the way: {files}. Commit or move it.") from None
             raise Conflict(
-                f"{self._target_branch} cannot be moved ({error}). Finish what is in progress in its checkout, then merge again."
+                f"{self._target_branch} cannot be moved ({error}). Tidy up its checkout, then merge again."
             ) from None
 
     async def _update_copy(self, tip: str) -> None:
@@ -257,7 +257,11 @@ class LandingRefs:
                 f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
                 f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."
             )
-            if isinstance(error, GitError) and "[remote rejected]" in error.output and not BRANCH_RULE.search(error.output):
+            if (
+                isinstance(error, GitError)
+                and "[remote rejected]" in error.output
+                and not BRANCH_RULE.search(error.output)
+            ):
                 raise PushRefused(reason, error.output) from None
             raise MergeQueuePaused(reason) from None
 

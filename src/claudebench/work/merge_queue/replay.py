@@ -100,8 +100,12 @@ class Replayer:
         # A correction that undoes lines of a later change applies cleanly, but would alter that change.
         for index in range(position + 1, len(earlier)):
             replayed = await merge(self._git, earlier[index - 1].tree, folded[index - 1].tree, earlier[index].tree)
-            if replayed.conflicts or replayed.tree != folded[index].tree:
+            if replayed.conflicts:
                 return None
+            if replayed.tree != folded[index].tree:
+                differences = await self.list_paths(replayed.tree, folded[index].tree)
+                if not differences.issubset(replayed.combined):  # only a changelog's order may differ
+                    return None
         source = replace(correction.source, author=earlier[position].source.author)
         folded[position] = folded[position]._replace(source=source)
         return folded

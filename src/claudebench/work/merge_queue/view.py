@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
 from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
 from claudebench.work.merge_queue.merged import find_merged
-from claudebench.work.model import LANDED, fit
+from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 RECENT_MERGES = 100  # the target's latest changes, which are compared with the user's decisions
 TITLE_BYTES_MAX = 200
-REASON_BYTES_MAX = 1_000
 
 
 class SeriesChange(NamedTuple):

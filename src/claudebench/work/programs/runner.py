@@ -265,11 +265,18 @@ class ProgramRunner:
             raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 
     async def call(self, method: str, **params: Any) -> Any:
-        """Call a command about a task, and retry for as long as the server is unavailable, busy or full.
+        """Call a command about a task, as `call_until_answered` does.
 
         Raises:
             TaskInterrupted: the task was deleted, or has another holder.
         """
+        try:
+            return await self.call_until_answered(method, **params)
+        except (Conflict, NotFound, Stale) as error:
+            raise TaskInterrupted(error.message) from None
+
+    async def call_until_answered(self, method: str, **params: Any) -> Any:
+        """Call a command, and retry for as long as the server is unavailable, busy or full."""
         is_logged = False
         while True:
             try:
@@ -281,8 +288,6 @@ class ProgramRunner:
                     log.warning("%s; trying again", error)
                 is_logged = True
                 await asyncio.sleep(RETRY_S)
-            except (Conflict, NotFound, Stale) as error:
-                raise TaskInterrupted(error.message) from None
 
 
 def _task_variables(job: Job) -> dict[str, str]:

@@ -7,13 +7,13 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from claudebench.work.merge_queue.branch import Landing, MergeQueue
 from dulwich.object_store import commit_tree_changes
 from dulwich.objects import Blob, Commit
 from dulwich.repo import Repo
 from tests.integration.repositories import git
 
 from claudebench.machine.project import Project
-from claudebench.work.merge_queue.branch import Landing, MergeQueue
 from claudebench.work.model import LANDED, CheckResult, Snapshot
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 

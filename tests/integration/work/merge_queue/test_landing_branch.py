@@ -7,12 +7,12 @@ import os
 from typing import TYPE_CHECKING
 
 import pytest
+from claudebench.work.merge_queue.branch import MergeQueue
 from tests.integration.repositories import git, scratch_repository
 from tests.integration.work.merge_queue.landing_shop import FILES, Shop, edited, open_clones, open_shop, task
 
 from claudebench.errors import NotFound
 from claudebench.machine.project import Project
-from claudebench.work.merge_queue.branch import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED
 from claudebench.work.worktrees.worktrees import Worktrees

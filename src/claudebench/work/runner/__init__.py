@@ -1,0 +1,1 @@
+"""Takes a task from its claim to a landed change."""

@@ -1,0 +1,172 @@
+"""Runs an agent once in a task's worktree, with a prompt made from the task as it is now."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from claudebench.identity import OWNER, member_of
+from claudebench.work.change import ChangeState
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.model import SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
+from claudebench.work.programs.pool import wait_forever
+from claudebench.work.programs.program import Assignment, Unguarded
+from claudebench.work.programs.runner import TaskInterrupted
+from claudebench.work.prompts import describe_check, write_prompt
+from claudebench.worker.job import AskUser, FailTask, Paused
+
+if TYPE_CHECKING:
+    from claudebench.work.model import RoundState
+    from claudebench.work.programs.program import Ending, Program
+    from claudebench.work.programs.runner import ProgramRunner
+    from claudebench.work.runner.attempt import CodingAttempt
+    from claudebench.work.worktrees.worktrees import Worktree
+    from claudebench.worker.job import Job
+
+PREREQUISITES_MAX = 100
+NO_HOOK = (
+    "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
+    "Run `claudebench doctor`, then `claudebench resume`."
+)
+
+
+async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> str:
+    """Let an agent do the task, and return its summary. Raise if it fails or has a question."""
+    program, ending = await _run_available_program(attempt, worktree)
+    summary = fit(ending.report.get("summary") or ending.answer, SUMMARY_BYTES_MAX)
+    if not summary:
+        summary = fit(ending.output, SHORT_BYTES_MAX, keep_end=True)
+    try:
+        await attempt.programs.require_success(attempt.job, program, ending)
+    except (AskUser, FailTask):
+        # Store the unfinished change, so that review can show it.
+        details = await describe_change(attempt.queue.git, [await worktree.snapshot()])
+        details.summary = summary
+        details.agent = program.name
+        await attempt.update_change(ChangeState.WORKING, details=details)
+        raise
+
+    # Parts become tasks only after the change has landed, possibly on another worker, so the server stores them.
+    # A repair keeps the earlier plan. Any other run replaces it.
+    parts = ending.report.get("parts")
+    has_outdated_parts = attempt.planned_parts and worktree.state.phase is RoundPhase.WRITE
+    if parts or has_outdated_parts:
+        await attempt.save_parts(parts)
+    return summary
+
+
+async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
+    """Return the tasks whose changes this task builds on.
+
+    These are its dependencies. A dependency that was split, or has no commit, also stands for its own dependencies.
+    """
+    task_ids = list(attempt.job.task["dependsOn"])
+    for task_id in task_ids:  # the list grows during the loop
+        if len(task_ids) >= PREREQUISITES_MAX:
+            break
+        with suppress(TaskInterrupted):  # it was deleted after it had been completed
+            task = await attempt.programs.call("task.get", id=task_id)
+            result = task.get("result")
+            has_commit = isinstance(result, dict) and "commit" in result
+            if task.get("isSplit") or not has_commit:
+                task_ids += [other for other in task["dependsOn"] if other not in task_ids]
+    return task_ids[:PREREQUISITES_MAX]
+
+
+async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> tuple[Program, Ending]:
+    """Run a program of the pool. Try another one if it cannot work, for example because of a usage limit."""
+    job = attempt.job
+    pool = attempt.programs.pool
+    while True:
+        with pool.use(preferred=worktree.state.agent) as program:
+            ending = await _run_program(attempt, worktree, program)
+            if ending is None:
+                continue
+            should_retry = pool.record(program, job, ending)
+            if not should_retry:
+                return program, ending
+        if ending.answer and not ending.error:  # leave its last message for the agent that continues
+            text = fit(ending.answer, SHORT_BYTES_MAX)
+            await attempt.programs.call("task.comment", id=job.id, text=text, instanceId=program.name)
+
+
+async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Program) -> Ending | None:
+    """Run a program once in the worktree, and return how it ended.
+
+    Return None if the run does not count: the program is unguarded, or could not resume its conversation.
+    """
+    job = attempt.job
+    state = worktree.state
+    task = await _read_task(attempt.programs, job, state)
+    previous_agent = state.agent
+    conversation = state.conversation if previous_agent == program.name else ""
+    rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
+    prompt = write_prompt(task, attempt.change, worktree, rule, is_resumed=bool(conversation))
+    assignment = Assignment(task, worktree.directory, prompt, conversation)
+
+    state.agent = program.name
+    state.conversation = conversation
+    worktree.save_state()
+    stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
+    attempt.reporter.set_stage(job, stage, program.name)
+    try:
+        ending = await attempt.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
+    except Unguarded as error:
+        if previous_agent:  # the task's own change is the likely cause, so other tasks can continue
+            raise FailTask(str(error)) from None
+        state.agent = ""
+        worktree.save_state()
+        attempt.programs.pool.pause(program, str(error))
+        return None
+
+    # `guarded` means that one of the agent's hooks has reached the server during this run.
+    ended_normally = ending.code == 0 and not ending.is_over_budget
+    if program.has_hooks and ended_normally and not ending.report["guarded"]:
+        attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
+        raise Paused("the queue is paused")
+
+    # A limit can stop an agent before it prints its conversation id. The earlier id is then still valid.
+    hit_limit = ending.limit_resets_at is not None or ending.is_over_budget
+    if ending.conversation:
+        state.conversation = str(ending.conversation)  # it comes from the agent's JSON, and must load again
+    elif not hit_limit:
+        state.conversation = ""
+    worktree.save_state()
+    failed_to_resume = conversation and ending.code != 0 and not state.conversation
+    return None if failed_to_resume else ending
+
+
+async def _read_task(programs: ProgramRunner, job: Job, state: RoundState) -> dict[str, Any]:
+    """Return the task as a program receives it: with current comments, `dependencies`, `parent` and `feedback`.
+
+    Only the worker's user and the task's creator may instruct the agent, so other members' texts are left out.
+    """
+    task: dict[str, Any] = await programs.call("task.get", id=job.id)
+    worker_member = member_of(job.task.get("assignedTo", ""))
+    trusted_members = {worker_member, task.get("member", "")}
+    if "comments" in task:
+        # `guest` names the colleague who wrote a comment on another member's task. Other comments lack it.
+        trusted_guests = {None, worker_member or OWNER}
+        task["comments"] = [comment for comment in task["comments"] if comment.get("guest") in trusted_guests]
+    task["dependencies"] = []
+    for dependency_id in task["dependsOn"]:
+        with suppress(TaskInterrupted):  # it was deleted after it had been completed
+            dependency = await programs.call("task.get", id=dependency_id)
+            task["dependencies"].append(_describe_dependency(dependency, trusted_members))
+    if task.get("parentId"):
+        with suppress(TaskInterrupted):
+            parent = await programs.call("task.get", id=task["parentId"])
+            task["parent"] = {field: parent.get(field, "") for field in ("id", "text", "description")}
+    if state.feedback:
+        task["feedback"] = {**state.feedback, "round": state.failures + 1}
+    return task
+
+
+def _describe_dependency(task: dict[str, Any], trusted_members: set[str]) -> dict[str, str]:
+    """Return a completed task's id, text and summary, without anything that an untrusted member wrote."""
+    text = task["text"] if task.get("member", "") in trusted_members else "(a task of another user)"
+    result = task.get("result")
+    summary = ""
+    if isinstance(result, dict) and member_of(task.get("assignedTo", "")) in trusted_members:
+        summary = str(result.get("summary", ""))
+    return {"id": task["id"], "text": text, "summary": fit(summary, SHORT_BYTES_MAX)}

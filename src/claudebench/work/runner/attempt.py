@@ -1,0 +1,74 @@
+"""One attempt at a task: its job, its change's record, and the services of the worker that holds it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+
+import msgspec
+
+from claudebench.identity import member_of
+from claudebench.work.change import ChangeRecord
+
+if TYPE_CHECKING:
+    from claudebench.work.change import ChangeState
+    from claudebench.work.merge_queue.batches import BatchLander
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.model import TaskStage
+    from claudebench.work.programs.runner import ProgramRunner
+    from claudebench.work.runner.slots import AgentSlots
+    from claudebench.worker.job import Job
+
+
+class TaskReporter(Protocol):
+    """The receiver of a task's progress through the merge queue."""
+
+    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
+        """Show what a task is doing or waiting for. `agent` is the program that works on it, if one does."""
+
+    def report(self, job: Job, event: str, text: str) -> None:
+        """Report an event of a task, such as a conflict."""
+
+
+@dataclass(slots=True, kw_only=True)
+class CodingAttempt:
+    """A task that this worker holds. Its writes to the server raise `TaskInterrupted` once that is no longer so."""
+
+    job: Job
+    change: ChangeRecord
+    programs: ProgramRunner
+    queue: MergeQueue
+    lander: BatchLander
+    slots: AgentSlots
+    reporter: TaskReporter
+
+    @property
+    def request(self) -> str:
+        """The task's text and description as one string, with which a later edit is detected."""
+        return f"{self.job.text}\n{self.job.task.get('description', '')}"
+
+    @property
+    def planned_parts(self) -> list[dict[str, Any]]:
+        """The subtasks into which the agent wants to split the task."""
+        return self.job.task["metadata"].get(self._parts_key) or []
+
+    @property
+    def _parts_key(self) -> str:
+        """The metadata key of the planned parts. Each member has their own, so nobody creates another's plan."""
+        member = member_of(self.job.task.get("assignedTo", ""))
+        return "parts" if member == self.job.task.get("member", "") else f"parts:{member}"
+
+    async def save_parts(self, parts: list[dict[str, Any]] | None) -> None:
+        """Store the planned subtasks on the server, where a later attempt finds them."""
+        await self.save_metadata(**{self._parts_key: parts})
+
+    async def save_metadata(self, **metadata: Any) -> None:
+        """Set keys of the task's metadata, on the server and in `job`. Other keys keep their values."""
+        await self.programs.call("task.update", id=self.job.id, epoch=self.job.epoch, updates={"metadata": metadata})
+        self.job.task["metadata"].update(metadata)
+
+    async def update_change(self, state: ChangeState, **fields: Any) -> None:
+        """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""
+        holder = {"taskId": self.job.id, "epoch": self.job.epoch, "series": self.queue.records.series}
+        reply = await self.programs.call("change.update", state=state, **holder, **fields)
+        self.change = msgspec.convert(reply, ChangeRecord)

@@ -1,0 +1,247 @@
+"""Alternates between a task's agent and the merge queue until the change has landed.
+
+The worktree's `RoundState` is saved after each step, so that a crash loses no finished work. Its phases are:
+
+    WRITE  -> SUBMIT   the agent has finished, or an evicted change was restored
+    SUBMIT -> REPAIR   a conflict, a failed check or a refused push
+    REPAIR -> SUBMIT   the agent has finished
+    any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
+"""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING
+
+from claudebench.work.change import ChangeState
+from claudebench.work.merge_queue.batches import LandingVerdict, RevisionSubmission
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.history import read_commits, read_summary, write_message
+from claudebench.work.model import REASON_BYTES_MAX, RoundPhase, TaskStage, fit, list_names
+from claudebench.work.programs.program import last_line
+from claudebench.work.programs.runner import TaskInterrupted
+from claudebench.work.prompts import describe_conflict, describe_failure, describe_refusal
+from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
+from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
+from claudebench.worker.job import AskUser, FailTask
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.model import Feedback, Snapshot
+    from claudebench.work.runner.attempt import CodingAttempt
+    from claudebench.work.worktrees.worktrees import Worktree
+
+ROUNDS_MAX = 3  # failed rounds after which the task fails; a conflict or being overtaken does not count
+REPAIRS_MAX = 5  # agent runs for repairs of any kind, after which the user is asked
+SHARED_REPAIRS_MAX = 2  # after this many, other changes wait until the next repair has landed
+SUBMISSIONS_MAX = 20  # in one attempt; then the task lets the others finish first
+CONFLICT_DELAY_S = 60
+
+
+class TaskRounds:
+    """The rounds of one attempt. A round is at most one run of the agent, and one submission."""
+
+    def __init__(self, attempt: CodingAttempt, worktree: Worktree) -> None:
+        self._attempt = attempt
+        self._job = attempt.job
+        self._queue = attempt.queue
+        self._worktree = worktree
+        self._state = worktree.state
+        self._contested: Sequence[str] = ()  # the files for which the next round needs a repair turn
+        self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
+        self._is_at_tip = worktree.is_new
+
+    async def run(self) -> None:
+        """Return when the change has landed, or when the agent has only split its task.
+
+        Raises:
+            Exception: any other outcome, as `TaskLoop` expects it.
+        """
+        await self._resume()
+        for _ in range(SUBMISSIONS_MAX):
+            async with AsyncExitStack() as repair_turn:
+                if self._contested:
+                    await self._wait_for_repair_turn(repair_turn)
+                if self._contested or self._evicted or self._state.phase is not RoundPhase.SUBMIT:
+                    await self._work()
+                snapshot = await self._worktree.snapshot()
+                if unresolved := await self._worktree.unresolved():
+                    feedback = describe_conflict(unresolved, has_markers_left=True)
+                    await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
+                    continue
+                verdict = await self._submit(snapshot)
+            is_only_split = verdict.kind == "unchanged" and self._attempt.planned_parts
+            if verdict.kind == "landed" or is_only_split:
+                return
+            await self._prepare_next_round(verdict, snapshot)
+        raise TaskInterrupted(f"its change had {SUBMISSIONS_MAX} conflicts in a row", CONFLICT_DELAY_S)
+
+    def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
+        self._state.phase = phase
+        self._state.feedback = feedback or {}
+        self._worktree.save_state()
+
+    async def _resume(self) -> None:
+        """Choose the first phase from what has happened to the task and its change since the last attempt."""
+        state = self._state
+        change = self._attempt.change
+        self._evicted = await self._read_evicted()
+        is_resubmitted = state.revision > change.landed_revision
+        if self._evicted and not is_resubmitted and not change.awaits_revision:
+            # It may well apply and pass again, so no agent runs before it has been tried.
+            state.summary = read_summary(self._evicted[-1].message)
+            state.request = state.request or self._attempt.request
+            state.rejections = change.rejections
+            self._enter(RoundPhase.SUBMIT)
+        has_new_instructions = state.request != self._attempt.request or state.rejections != change.rejections
+        if has_new_instructions and state.phase is not RoundPhase.WRITE:
+            state.failures = 0
+            self._enter(RoundPhase.WRITE)
+        if self._evicted:
+            self._is_at_tip = False
+            tip_tree = await self._queue.replayer.tree_of(await self._queue.tip())
+            self._contested = (await self._queue.replayer.apply(self._evicted[0], tip_tree)).conflicts
+
+    async def _read_evicted(self) -> list[SeriesCommit]:
+        """Return the change's commits if they have left the series, and belong into the worktree."""
+        change = self._attempt.change
+        was_dropped = change.dropped_revision >= change.landed_revision
+        if not change.saved_branch or was_dropped or self._worktree.has_restored(change.commits):
+            return []
+        await self._queue.refs.fetch_saved(change.saved_branch)
+        return await read_commits(self._queue.git, change.commits)
+
+    async def _wait_for_repair_turn(self, repair_turn: AsyncExitStack) -> None:
+        attempt = self._attempt
+        attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_REPAIR)
+        is_exclusive = attempt.change.repairs >= SHARED_REPAIRS_MAX
+        turn = take_repair_turn(self._queue, attempt.lander, self._contested, is_exclusive=is_exclusive)
+        with attempt.slots.lend():
+            await repair_turn.enter_async_context(turn)
+
+    async def _work(self) -> None:
+        """Take an agent's slot, bring the newest work into the worktree, and run the agent if it is needed."""
+        attempt = self._attempt
+        if attempt.slots.semaphore.locked():
+            attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_AGENT)
+            self._is_at_tip = False
+        async with attempt.slots.semaphore:
+            if not self._is_at_tip:
+                await self._move_to_tip()
+            self._is_at_tip = False
+            if self._state.phase is RoundPhase.SUBMIT:
+                return
+            is_repair = self._state.phase is RoundPhase.REPAIR
+            if is_repair and attempt.change.repairs >= REPAIRS_MAX:
+                await attempt.update_change(attempt.change.state, repairs=0)
+                raise AskUser(
+                    f"The change has been repaired {REPAIRS_MAX} times, and needs another repair "
+                    f"({self._state.feedback.get('kind')}). Answer to let the agent continue, or cancel the task."
+                )
+            await attempt.update_change(ChangeState.WORKING)
+            self._state.summary = await run_agent(attempt, self._worktree)
+        self._state.request = attempt.request
+        self._state.rejections = attempt.change.rejections
+        self._enter(RoundPhase.SUBMIT)
+        if is_repair:
+            await attempt.update_change(ChangeState.WORKING, repairs=attempt.change.repairs + 1)
+
+    async def _move_to_tip(self) -> None:
+        """Put the task's work on top of the series. A conflict is left as markers for the agent."""
+        attempt = self._attempt
+        attempt.reporter.set_stage(self._job, TaskStage.PREPARING)
+        tip = await self._queue.tip()
+        # That rebuild may have evicted this very change. The task then has a new epoch, and this raises.
+        await attempt.update_change(ChangeState.WORKING)
+        conflicts = await self._worktree.update(tip, restore=[commit.id for commit in self._evicted])
+        self._evicted = []
+        if conflicts:
+            phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
+            self._enter(phase, describe_conflict(conflicts, earlier=self._state.feedback))
+            attempt.reporter.report(self._job, "conflict", f"{self._back_with_agent}: {list_names(conflicts)}")
+
+    async def _submit(self, snapshot: Snapshot) -> LandingVerdict:
+        """Queue the work as the change's next revision, and wait for the verdict."""
+        attempt = self._attempt
+        revision = max(attempt.change.revision, self._state.revision) + 1
+        self._state.revision = revision
+        self._worktree.save_state()
+        if snapshot.commit == snapshot.base:
+            return LandingVerdict("unchanged")
+        submission = RevisionSubmission(
+            task_id=self._job.id,
+            epoch=self._job.epoch,
+            change_id=attempt.change.id,
+            revision=revision,
+            snapshot=snapshot,
+            message=write_message(self._job.text, self._state.summary, self._job.id, attempt.change.id, revision),
+            agent=self._state.agent,
+            is_repair=bool(self._contested),
+            on_state=self._show_queue_state,
+        )
+        await attempt.update_change(ChangeState.QUEUED, revision=revision, dependsOn=await list_prerequisites(attempt))
+        attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
+        with attempt.slots.lend():
+            return await attempt.lander.submit(submission)
+
+    async def _show_queue_state(self, state: ChangeState) -> None:
+        stage = TaskStage.CHECKING if state is ChangeState.CHECKING else TaskStage.QUEUED
+        self._attempt.reporter.set_stage(self._job, stage)
+        await self._attempt.update_change(state)
+
+    async def _prepare_next_round(self, verdict: LandingVerdict, snapshot: Snapshot) -> None:
+        """Act on the verdict about a revision that has not landed."""
+        check = verdict.check
+        self._contested = ()
+        match verdict.kind:
+            case "withdrawn":
+                raise TaskInterrupted("the task was cancelled or has another worker")
+            case "unchanged":
+                self._enter(RoundPhase.WRITE)
+                raise AskUser(self._state.summary or "The agent changed nothing, and wrote nothing.", "no change")
+            case "conflict":  # the markers are written in the repair turn, against the tip of that time
+                await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
+                self._contested = verdict.conflicts
+            case "overtaken":
+                reason = "it passes alone, but not with newer work"
+                await self._record_return(ChangeState.CHECK_FAILED, reason, verdict, snapshot)
+                self._enter(RoundPhase.REPAIR, describe_failure(check, was_overtaken=True))
+                self._attempt.reporter.report(self._job, "overtaken", f"{self._back_with_agent}: {reason}")
+                self._contested = [THE_CHECK]
+            case _:
+                problem = f"`{check.command}` fails: {last_line(check.output)}"
+                await self._record_return(ChangeState.CHECK_FAILED, problem, verdict, snapshot)
+                feedback = describe_refusal(check) if verdict.kind == "push refused" else describe_failure(check)
+                await self._fail_round(feedback, problem)
+
+    async def _record_return(
+        self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot
+    ) -> None:
+        """Store a revision that has come back, so that review can show it."""
+        details = await describe_change(self._queue.git, [snapshot])
+        details.check = verdict.check
+        details.summary = self._state.summary
+        details.agent = self._state.agent
+        self._job.log(verdict.check.output)
+        await self._attempt.update_change(state, reason=fit(reason, REASON_BYTES_MAX), details=details)
+
+    async def _fail_round(self, feedback: Feedback, problem: str) -> None:
+        """Count a failed round, and return the change to the agent. After the last round, fail the task."""
+        state = self._state
+        state.failures += 1
+        if state.failures < ROUNDS_MAX:
+            self._enter(RoundPhase.REPAIR, feedback)
+            text = f"{self._back_with_agent}, round {state.failures + 1} of {ROUNDS_MAX}"
+            self._attempt.reporter.report(self._job, feedback["kind"], text)
+            return
+        # A retry of the task gets all rounds and repairs again.
+        state.failures = 0
+        self._enter(RoundPhase.REPAIR, feedback)
+        await self._attempt.update_change(self._attempt.change.state, repairs=0)
+        raise FailTask(f"after {ROUNDS_MAX} rounds, {problem}")
+
+    @property
+    def _back_with_agent(self) -> str:
+        return f"back with {self._state.agent or 'an agent'}"

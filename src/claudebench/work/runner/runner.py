@@ -1,0 +1,209 @@
+"""Runs a task in a worktree, and completes it when the merge queue has landed its change."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from claudebench.retry import doubled_s
+from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.batches import BatchLander
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import LANDED, CodeChange, RoundState, TaskStage, list_names
+from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
+from claudebench.work.runner.attempt import CodingAttempt
+from claudebench.work.runner.rounds import TaskRounds
+from claudebench.work.runner.slots import AgentSlots
+from claudebench.work.worktrees.check import SetupFailed
+from claudebench.worker.job import AskUser, FailTask, Paused, SplitTask
+
+if TYPE_CHECKING:
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.programs.runner import ProgramRunner
+    from claudebench.work.runner.attempt import TaskReporter
+    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
+    from claudebench.worker.job import Job
+
+REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
+REPAIR_CHECK_MAX_S = 600.0
+REF_POLL_S = 1.0
+OUTPUT_LINES_SHOWN = 15
+
+
+class MergeQueueRunner:
+    """Runs tasks in the worktrees of one repository, with up to `agents` agents at once. `lander` must be running."""
+
+    def __init__(
+        self, programs: ProgramRunner, worktrees: Worktrees, queue: MergeQueue, reporter: TaskReporter, agents: int
+    ) -> None:
+        self.programs = programs
+        self.queue = queue
+        self.lander = BatchLander(queue, agents)
+        self.slots = AgentSlots(agents)
+        self._worktrees = worktrees
+        self._reporter = reporter
+        # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
+        self._conversations = LocalNotes(queue.refs.state_dir / "conversations", RoundState)
+        self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
+
+    async def run(self, job: Job) -> dict[str, Any]:
+        """Work on a task until its change has landed, and return the task's result.
+
+        Raises:
+            Exception: any other outcome, as `TaskLoop` expects it. The work then stays in its worktree.
+        """
+        self._reporter.set_stage(job, TaskStage.PREPARING)
+        try:
+            attempt = await self._land(job)
+        except (MergeQueuePaused, SetupFailed) as error:
+            self.pause(error)
+            raise Paused("the queue is paused") from None
+        except (GitError, OSError) as error:
+            raise ProgramNotStarted(job, str(error)) from None
+        self._failed_repairs = 0
+        change = attempt.change
+        details = change.details or CodeChange()
+        if change.is_done:
+            self._reporter.report(job, "landed", _describe_landing(job, details))
+        # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `isSplit`.
+        if parts := attempt.planned_parts:
+            if not job.task.get("isSplit"):
+                raise SplitTask(parts)
+            await attempt.save_parts(None)  # they have been created and completed
+        if not change.is_done:
+            return {"summary": PARTS_COMPLETED}
+        return {
+            "summary": details.summary,
+            "commit": change.commits[-1] if change.commits else change.merged_into,
+            "branch": LANDED,
+            "files": [file.path for file in details.files],
+            "check": details.check.state,
+        }
+
+    def pause(self, error: MergeQueuePaused | SetupFailed) -> None:
+        """Stop claiming tasks until a problem that no task has caused is fixed."""
+        if isinstance(error, SetupFailed):
+            reason = f"The setup `{error.command}` fails. Repair it, or pass another --setup."
+            output = error.output
+        else:
+            reason = error.reason
+            output = error.check.output if error.check else ""
+        lines = [f"  | {line}" for line in output.splitlines()[-OUTPUT_LINES_SHOWN:]]
+        self.programs.pool.pause_queue("\n".join([reason, *lines]), self._wait_for_repair)
+
+    async def _wait_for_repair(self) -> None:
+        """Return when the merge queue works again."""
+        tips = await self._read_tips()
+        while True:
+            # A new commit may be the fix. Other fixes, such as a restarted database, are only found by retrying.
+            self._failed_repairs += 1
+            delay_s = doubled_s(REPAIR_CHECK_FIRST_S, REPAIR_CHECK_MAX_S, self._failed_repairs)
+            tips = await self._wait_for_new_commit(tips, timeout_s=delay_s)
+            with suppress(MergeQueuePaused, GitError):
+                await self.queue.verify()
+                return
+
+    async def _wait_for_new_commit(self, old_tips: str, timeout_s: float) -> str:
+        """Poll until the target or the landing branch moves, or the time is up. Return their current tips."""
+        deadline_s = monotonic() + timeout_s
+        while True:
+            tips = await self._read_tips()
+            if tips != old_tips or monotonic() >= deadline_s:
+                return tips
+            await asyncio.sleep(REF_POLL_S)
+
+    async def _read_tips(self) -> str:
+        """Return a text that changes whenever the local target branch or landing branch moves."""
+        target = self._worktrees.project.target
+        return await self._worktrees.checkout.git.run("for-each-ref", f"refs/heads/{target}", f"refs/heads/{LANDED}")
+
+    async def _land(self, job: Job) -> CodingAttempt:
+        """Do whatever the task still needs, and return the attempt with its change's final record."""
+        tip = await self.queue.tip()  # this also records a landing whose worker was killed
+        attempt = CodingAttempt(
+            job=job,
+            change=await self._read_change(job),
+            programs=self.programs,
+            queue=self.queue,
+            lander=self.lander,
+            slots=self.slots,
+            reporter=self._reporter,
+        )
+        change = attempt.change
+        is_only_split = job.task.get("isSplit") and not change.landed_revision and not change.rejections
+        if not change.is_done and not is_only_split:
+            await self._work(attempt, tip)
+        elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
+            async with self._worktrees.check_out(job.task, tip) as worktree:
+                await self._clean_up(attempt, worktree)
+        return attempt
+
+    async def _read_change(self, job: Job) -> ChangeRecord:
+        """Return the record of a task's change, or an empty one."""
+        change_id = change_id_of(job.id, job.task["createdAt"])
+        page = await self.programs.call("change.list", ids=[change_id], details=True)
+        return msgspec.convert(page["changes"][0], ChangeRecord) if page["changes"] else ChangeRecord(id=change_id)
+
+    async def _work(self, attempt: CodingAttempt, tip: str) -> None:
+        """Open the task's worktree, run rounds until the change has landed, and clean up."""
+        job = attempt.job
+        await attempt.update_change(ChangeState.WORKING)
+        earlier = attempt.change
+        setup_output = ProgramOutput(job, self.programs.on_line)
+        worktree = None
+        try:
+            async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:
+                await attempt.save_metadata(worktree={"path": str(worktree.path), "branch": worktree.branch})
+                last_state = self._conversations.get(earlier.id)
+                if last_state and not worktree.state.agent:
+                    worktree.state.agent = last_state.agent
+                    worktree.state.conversation = last_state.conversation
+                    worktree.state.request = last_state.request
+                await TaskRounds(attempt, worktree).run()
+                attempt.change = await self._read_change(job)
+                if earlier.saved_branch and attempt.change.is_done and worktree.has_restored(earlier.commits):
+                    await self.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])
+                await self._clean_up(attempt, worktree)
+        except (AskUser, FailTask, TaskInterrupted):
+            if worktree and not worktree.path.exists():  # it was removed, because it had no change
+                await attempt.save_metadata(worktree=None)
+            raise
+
+    async def _clean_up(self, attempt: CodingAttempt, worktree: Worktree) -> None:
+        """Remove the worktree of a finished task, unless it has something that did not land."""
+        change = attempt.change
+        state = worktree.state
+        self._conversations.put(change.id, state)
+        if change.is_done and state.revision != change.landed_revision:
+            leftovers = ["another change for this task"]
+        else:
+            leftovers = await worktree.remove()
+        if leftovers:
+            text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
+            self._reporter.report(attempt.job, "kept", text)
+        else:
+            await attempt.save_metadata(worktree=None)
+
+
+def _describe_landing(job: Job, details: CodeChange) -> str:
+    parts = [job.text, f"+{details.added} -{details.deleted}"]
+    if details.check.state != "passed":
+        parts.append("unchecked")
+    if others := [task_id for task_id in details.check.batch if task_id != job.id]:
+        parts.append(f"checked with {list_names(others)}")
+    if details.check.flaky_output:
+        parts.append("passed at the second try")
+    return "  ".join(parts)
+
+
+def _has_local_worktree(job: Job) -> bool:
+    """Return whether the worktree that the task's metadata names exists on this machine."""
+    worktree = job.task["metadata"].get("worktree")
+    return isinstance(worktree, dict) and Path(str(worktree.get("path"))).is_dir()

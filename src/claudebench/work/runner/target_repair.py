@@ -1,0 +1,79 @@
+"""`claudebench work --repair`: one task fixes a target that fails the check, and the other tasks wait for it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+from claudebench.errors import Conflict
+from claudebench.worker.job import ReleaseTask
+
+if TYPE_CHECKING:
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.plan import TargetFails
+    from claudebench.work.runner.runner import MergeQueueRunner
+    from claudebench.worker.job import Job
+    from claudebench.worker.task_loop import TaskLoop
+
+LABEL = "repair-target"
+DESCRIPTION = """\
+`{command}` fails without any new change, so no other work can land. Find the cause, and fix only that. If the cause \
+is outside the repository, ask instead of changing it. The end of the output:
+
+{output}"""
+
+
+async def choose_repair_task(client: AsyncClient, task_id: str, target_name: str, failure: TargetFails) -> str:
+    """Return the task that is to fix the target: the given one, the unfinished one of an earlier run, or a new one.
+
+    Raises:
+        Conflict: the task cannot run now.
+    """
+    if task_id:
+        task = await client.call("task.get", id=task_id)
+    else:
+        page = await client.call("task.list", label=LABEL, limit=1)  # the newest
+        task = page["tasks"][0] if page["tasks"] else None
+        if task is None or task["status"] not in {"pending", "in_progress"}:
+            description = DESCRIPTION.format(command=failure.check.command, output=failure.check.output)
+            text = f"Make the check pass on {target_name}"
+            task = await client.call("task.create", text=text, description=description, labels=[LABEL])
+    is_waiting = "question" in task or task.get("openDependencies")
+    if task["status"] not in {"pending", "in_progress"} or is_waiting:
+        raise Conflict(f"{task['id']} cannot start the repair; to see why, type: claudebench task why {task['id']}")
+    return str(task["id"])
+
+
+class TargetRepair:
+    """Runs a worker's tasks. After `begin`, only the repair task runs, and the merge queue pauses if that fails."""
+
+    def __init__(self, runner: MergeQueueRunner) -> None:
+        self._runner = runner
+        self._repair: tuple[TaskLoop, TargetFails] | None = None
+
+    def begin(self, loop: TaskLoop, task_id: str, failure: TargetFails) -> None:
+        """Restrict a loop to the repair task."""
+        self._repair = (loop, failure)
+        loop.only_task = task_id
+        self._runner.queue.is_repairing_target = True
+
+    async def run(self, job: Job) -> dict[str, Any]:
+        """Run a task as `MergeQueueRunner.run` does, and lift the restriction when the repair has ended."""
+        if not self._repair:
+            return await self._runner.run(job)
+        loop, failure = self._repair
+        try:
+            result = await self._runner.run(job)
+        except ReleaseTask:  # for example at a usage limit; the task comes back
+            raise
+        except (Exception, asyncio.CancelledError):
+            self._runner.pause(failure)
+            self._end(loop)
+            raise
+        self._end(loop)
+        return result
+
+    def _end(self, loop: TaskLoop) -> None:
+        self._repair = None
+        loop.only_task = ""
+        self._runner.queue.is_repairing_target = False
