@@ -38,6 +38,7 @@ from claudebench.core.telemetry.pauses import EventLoopMonitor, GarbageCollector
 from claudebench.core.telemetry.span_export import start_export
 from claudebench.core.telemetry.tracing import Tracer
 from claudebench.domains.apps.loader import load_apps
+from claudebench.domains.changes.store import ChangeStore
 from claudebench.domains.coordination.batch_runner import BatchRunner
 from claudebench.domains.fleet.probes import ServerProbes
 from claudebench.domains.hooks.chain import HookChain, create_links, is_hook
@@ -322,6 +323,7 @@ class App:
             services[Cursors],
             services[Workspaces],
             services[StalledQueues],
+            services[ChangeStore],
             self._given_ms,
         )
         metrics = self._create_metrics(store)

@@ -49,6 +49,7 @@ VARIES = {
     "servers", "endedAt", "begin", "end", "traceparent", "spans", "traces", "token",
 }  # fmt: skip
 COUNTS = {"webhooks", "subscribers", "waiting"}  # of all workspaces
+CHANGE_ID = re.compile(r"[0-9a-f]{12}")  # a hash of the time at which the task was created
 POSITION = re.compile(r"\d{13}-\d+")
 EXAMPLES = [(name, example) for name, docs in COMMAND_DOCS.items() for example in docs.examples]
 
@@ -99,6 +100,8 @@ def normalise(value: Any) -> Any:
         return {name: "varies" if name in varying else normalise(each) for name, each in value.items()}
     if isinstance(value, list):
         return [normalise(each) for each in value]
+    if isinstance(value, str) and CHANGE_ID.fullmatch(value):
+        return "change id"
     return "position" if isinstance(value, str) and POSITION.fullmatch(value) else value
 
 

@@ -91,12 +91,12 @@ class PackedDecision(msgspec.Struct):
 class MergeQueueFigures(NamedTuple):
     """The current length of a workspace's merge queue, and the number and total duration of its checks and waits."""
 
-    queued: int
-    checking: int
-    checks: int
-    check_ms: int
-    waits: int
-    wait_ms: int
+    queued: int = 0
+    checking: int = 0
+    checks: int = 0
+    check_ms: int = 0
+    waits: int = 0
+    wait_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.core.background import housekeep
+from claudebench.domains.changes.store import ChangeStore, MergeQueueFigures
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -53,6 +54,7 @@ class WorkspaceBacklog(NamedTuple):
     sessions: SessionCounts
     groups: list[GroupState]
     stuck_tasks: int = 0
+    merge_queue: MergeQueueFigures = MergeQueueFigures()
 
     @property
     def dead_events(self) -> int:
@@ -60,7 +62,8 @@ class WorkspaceBacklog(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        return not (any(getattr(self.tasks, name) for name in TASK_COUNTS) or any(self.sessions) or self.groups)
+        has_tasks = any(getattr(self.tasks, name) for name in TASK_COUNTS)
+        return not (has_tasks or any(self.sessions) or self.groups or any(self.merge_queue))
 
 
 @dataclass(slots=True)
@@ -76,6 +79,7 @@ class BacklogMonitor:
     cursors: Cursors
     workspaces: Workspaces
     stalled_queues: StalledQueues
+    changes: ChangeStore
     given_ms: Callable[[], str] = str  # returns a time that replaces the store's clock in tests, or ''
     measured: dict[str, WorkspaceBacklog] = field(default_factory=dict)
     is_complete: bool = False
@@ -109,14 +113,15 @@ class BacklogMonitor:
 
     async def _measure(self, workspace: str) -> None:
         """Read a workspace's unfinished work into `measured`, and mark the workspace as done for this round."""
-        (tasks, queues), sessions, groups = await asyncio.gather(
+        (tasks, queues), sessions, groups, merge_queue = await asyncio.gather(
             self.tasks.measure(workspace, self.given_ms()),
             self.sessions.count(workspace),
             self.cursors.states(workspace),
+            self.changes.measure(workspace),
         )
         late_groups = [group for group in groups if group.behind_ms or group.dead_letters or group.has_gap]
         stuck_tasks = tasks.blocked + await self.stalled_queues.check(workspace, tasks.waiting_ms)
-        backlog = WorkspaceBacklog(tasks, queues, sessions, late_groups, stuck_tasks)
+        backlog = WorkspaceBacklog(tasks, queues, sessions, late_groups, stuck_tasks, merge_queue)
         self._unmeasured.discard(workspace)
         if backlog.is_empty:
             self.measured.pop(workspace, None)

@@ -50,6 +50,10 @@ def _store_gauge(name: str, help_text: str, *labels: str) -> Metric:
     return Metric(name, "gauge", help_text, labels, scope="store")
 
 
+def _store_counter(name: str, help_text: str) -> Metric:
+    return Metric(name, "counter", help_text, scope="store")
+
+
 # Tasks
 TASKS = _store_gauge(
     "claudebench_tasks", "Tasks by status: pending, in_progress, completed, failed or cancelled", "status"
@@ -77,6 +81,23 @@ WORKSPACE_WAITING = _store_gauge(
     "workspace",
 )
 WAITING_CLAIMS = _gauge("claudebench_waiting_claims", "Claims that wait for a task")
+
+# Merge queue
+MERGE_QUEUE_CHANGES = _store_gauge(
+    "claudebench_merge_queue_changes", "Changes in the merge queue by state: queued or checking", "state"
+)
+MERGE_QUEUE_CHECKS = _store_counter(
+    "claudebench_merge_queue_checks_total", "Checks that landed or returned changes; a batch counts once"
+)
+MERGE_QUEUE_CHECK_TIME = _store_counter(
+    "claudebench_merge_queue_check_seconds_total", "Duration of the checks that landed or returned changes"
+)
+MERGE_QUEUE_WAITS = _store_counter(
+    "claudebench_merge_queue_waits_total", "Queued revisions that landed or went back to their agents"
+)
+MERGE_QUEUE_WAIT_TIME = _store_counter(
+    "claudebench_merge_queue_wait_seconds_total", "Time from queuing a revision until it landed or went back"
+)
 
 # Agents and people
 INSTANCES = _store_gauge("claudebench_instances", "Instances by state: live or offline", "state")

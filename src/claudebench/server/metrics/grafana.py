@@ -110,6 +110,18 @@ ROWS: dict[str, Sequence[Panel]] = {
             {"{{workspace}}": "max by (workspace) (claudebench_workspace_waiting_seconds)"},
         ),
     ),
+    "Merge queue": (
+        Panel("Changes in the queue", "short", {"{{state}}": "max by (state) (claudebench_merge_queue_changes)"}),
+        Panel(
+            "Mean check time and wait",
+            "s",
+            {
+                name: f"max(rate(claudebench_merge_queue_{name}_seconds_total[$__rate_interval]))"
+                f" / (max(rate(claudebench_merge_queue_{name}s_total[$__rate_interval])) > 0)"
+                for name in ("check", "wait")
+            },
+        ),
+    ),
     "Agents and workers": (
         Panel("Agent sessions", "short", {"{{state}}": "max by (state) (claudebench_agents)"}),
         Panel("Instances", "short", {"{{state}}": "max by (state) (claudebench_instances)"}),

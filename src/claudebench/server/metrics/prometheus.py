@@ -170,6 +170,7 @@ def _measure(app: App, connections: ConnectionsByKind) -> MetricSamples:
     samples = MetricSamples()
     if app.services.connection.is_up and app.backlog.is_complete:
         _add_tasks(samples, app)
+        _add_merge_queues(samples, app)
         _add_agents(samples, app)
         _add_groups(samples, app)
         _add_circuits(samples, app.services[ResilienceService])
@@ -204,6 +205,17 @@ def _add_tasks(samples: MetricSamples, app: App) -> None:
     for workspace, waiting_ms in longest:
         samples.add(catalogue.WORKSPACE_WAITING, waiting_ms / 1e3, workspace)
     samples.add(catalogue.TASK_WAITING, max((waiting_ms / 1e3 for _, waiting_ms in longest), default=0))
+
+
+def _add_merge_queues(samples: MetricSamples, app: App) -> None:
+    """Add the length of the merge queues, and the totals of their checks and waits, across all workspaces."""
+    queues = [backlog.merge_queue for backlog in app.backlog.measured.values()]
+    samples.add(catalogue.MERGE_QUEUE_CHANGES, sum(queue.queued for queue in queues), "queued")
+    samples.add(catalogue.MERGE_QUEUE_CHANGES, sum(queue.checking for queue in queues), "checking")
+    samples.add(catalogue.MERGE_QUEUE_CHECKS, sum(queue.checks for queue in queues))
+    samples.add(catalogue.MERGE_QUEUE_CHECK_TIME, sum(queue.check_ms for queue in queues) / 1e3)
+    samples.add(catalogue.MERGE_QUEUE_WAITS, sum(queue.waits for queue in queues))
+    samples.add(catalogue.MERGE_QUEUE_WAIT_TIME, sum(queue.wait_ms for queue in queues) / 1e3)
 
 
 def _add_agents(samples: MetricSamples, app: App) -> None:

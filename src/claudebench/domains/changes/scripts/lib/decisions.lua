@@ -12,7 +12,7 @@ local function load_decided(decision)
   local refusal = refuse_change(c)
   if refusal then return nil, refusal end
   if not landed then return c end
-  if not c.number or c.series ~= decision.series then refusal = refuse_series(load_series(decision.series)) end
+  refusal = refuse_series(load_series(decision.series))
   if refusal then return nil, refusal end
   decision.verb = apply_outcome(c, landed, decision.series)
   return c
