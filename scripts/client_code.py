@@ -137,7 +137,8 @@ def _default(schema: Json, is_required: bool) -> str:  # noqa: FBT001
     """Return the end of the declaration of a field. Without a default value in the schema, an absent field is None."""
     if is_required:
         return ""
-    if schema.get("default") is not None:
+    is_struct = "$ref" in schema and isinstance(schema.get("default"), dict)  # its default has no literal
+    if schema.get("default") is not None and not is_struct:
         return f" = {msgspec.json.encode(schema['default']).decode().replace('false', 'False').replace('true', 'True')}"
     return " = None" if _annotation(schema, is_param=False) == "Any" else " | None = None"
 

@@ -445,7 +445,7 @@ class CodeChange(ApiType, kw_only=True):
     diff: str = ""
     is_diff_cut: bool = False
     warnings: list[str] = []
-    check: CheckResult = {"state":"unchecked","command":"","seconds":0,"output":"","timedOut":False,"flakyOutput":"","batch":[]}
+    check: CheckResult | None = None
     summary: str = ""
     agent: str = ""
 

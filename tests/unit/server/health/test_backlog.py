@@ -29,7 +29,7 @@ NO_SESSIONS = SessionCounts(0, 0, 0, 0, 0, 0, 0)
 def monitor(**measured: WorkspaceBacklog) -> BacklogMonitor:
     """Return a monitor that has measured these workspaces."""
     unused: Any = None
-    return BacklogMonitor(unused, unused, unused, unused, unused, measured=measured)
+    return BacklogMonitor(unused, unused, unused, unused, unused, unused, measured=measured)
 
 
 def backlog(waiting_ms: int, *queues: TaskQueue) -> WorkspaceBacklog:
