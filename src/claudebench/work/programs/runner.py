@@ -275,7 +275,7 @@ class ProgramRunner:
         except (Conflict, NotFound, Stale) as error:
             raise TaskInterrupted(error.message) from None
 
-    async def call_until_answered(self, method: str, **params: Any) -> Any:
+    async def call_until_answered(self, method: str, /, **params: Any) -> Any:
         """Call a command, and retry for as long as the server is unavailable, busy or full."""
         is_logged = False
         while True:

@@ -196,8 +196,8 @@ def _describe_landing(job: Job, details: CodeChange) -> str:
     parts = [job.text, f"+{details.added} -{details.deleted}"]
     if details.check.state != "passed":
         parts.append("unchecked")
-    if others := [task_id for task_id in details.check.batch if task_id != job.id]:
-        parts.append(f"checked with {list_names(others)}")
+    if details.check.batch:
+        parts.append(f"in a batch of {len(details.check.batch)}")
     if details.check.flaky_output:
         parts.append("passed at the second try")
     return "  ".join(parts)
