@@ -132,8 +132,7 @@ class OutlineMerge:
         if theirs.text != base.text and ours.text not in {base.text, theirs.text}:
             raise EditsOverlap
         merged = replace(ours, text=_choose(base.text, ours.text, theirs.text))
-        if base.follows == ours.follows == theirs.follows:
-            merged.gap = _choose(base.gap, ours.gap, theirs.gap)
+        merged.follows, merged.gap = _choose(*((block.follows, block.gap) for block in (base, ours, theirs)))
         if theirs.content != base.content:
             merged.children = self._merge_children(base.children, ours.children, theirs.children)
         return merged

@@ -28,6 +28,8 @@ MERGES = [
     ("shared line", "", "- a|  Thanks!|", "- b|  Thanks!|", "- a|  Thanks!|- b|  Thanks!|"),
     ("shared unindented line", "x|", "x||a|Thanks!|", "x||b|Thanks!|", "x||a|Thanks!||b|Thanks!|"),
     ("shared code", "", "- a|```|# x|```|", "- b|```|# x|```|", "- a|```|# x|```|- b|```|# x|```|"),
+    ("own blank lines", "# A|# B|- x||# C|", "# A|# B|- x||# C|- a|", "# A|- b|||# B|- x||# C|",
+     "# A|- b|||# B|- x||# C|- a|"),
     ("nested", "", "- CLI|  - a|", "- CLI|  - b|", "- CLI|  - a|  - b|"),
     ("placeholder", f"{NEXT}_Nothing yet._|", f"{NEXT}- a|", f"{NEXT}- b|", f"{NEXT}- a|- b|"),
     ("links", "# A|- x||[x]: y|", "# A|- x||# B|- a||[x]: y|", "# A|- x||# B|- b||[x]: y|",
