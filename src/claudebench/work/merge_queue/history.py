@@ -169,12 +169,14 @@ async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCom
     """Assign commits to changes, so that no two have the same change id and revision."""
     # A duplicate must stay one when its parent, the original, is merged or is not requested.
     parent_ids = {commit.parent for commit in commits} - {commit.id for commit in commits}
-    parents = map(_identify, await _look_up(git, parent_ids))
-    taken = {(parent.change_id, parent.revision) for parent in parents}
+    parents = await _look_up(git, parent_ids)
+    identities = {commit.id: (commit.change_id, commit.revision) for commit in map(_identify, [*parents, *commits])}
+    taken = set()
     series = []
     for commit in map(_identify, commits):
         unique = commit
-        if (commit.change_id, commit.revision) in taken:
+        identity = identities[commit.id]
+        if identity in taken or identity == identities.get(commit.parent):
             # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
             unique = _identify(replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip()))
         taken.add((unique.change_id, unique.revision))

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from claudebench.work.git import Git
     from claudebench.work.merge_queue.commit_log import LoggedCommit, Patch
+    from claudebench.work.merging.three_way import MergedTree
 
 TARGET_COMMITS_MAX = 5000  # the target's latest commits, which are searched
 PREFIXES_MAX = 4  # that are replayed
@@ -126,6 +127,7 @@ class TargetVersions:
     def __init__(self, git: Git, commits: list[LoggedCommit], patches: list[Patch]) -> None:
         self._git = git
         self._commits = commits
+        self._replays: dict[tuple[str, str, str], MergedTree] = {}
         self.current_edits: Counter[LineEdit] = Counter()  # since the series' base
         _accumulate(self.current_edits, patches[0])
         self._indexes_by_edit: dict[LineEdit, list[int]] = {}
@@ -140,15 +142,20 @@ class TargetVersions:
     async def contains(self, old: str, new: str, edits: set[LineEdit]) -> bool:
         """Return whether the difference between two commits changes nothing on some version of the target."""
         for version in self._likely_versions(edits):
-            result = await merge(self._git, old, version.id, new)
+            result = await self._replay(old, version.id, new)
             if result.tree == version.tree and not result.conflicts:
                 return True
         return False
 
     async def conflicts_with(self, commit: LoggedCommit) -> bool:
         """Return whether git alone cannot replay a commit on the target."""
-        result = await merge(self._git, commit.parent, self._commits[0].id, commit.id)
+        result = await self._replay(commit.parent, self._commits[0].id, commit.id)
         return bool(result.conflicts or result.combined)
+
+    async def _replay(self, old: str, onto: str, new: str) -> MergedTree:
+        if (old, onto, new) not in self._replays:
+            self._replays[old, onto, new] = await merge(self._git, old, onto, new)
+        return self._replays[old, onto, new]
 
     def _likely_versions(self, edits: set[LineEdit]) -> list[LoggedCommit]:
         """Return the commit with most of the edits (a squash), the one that completes them (a rebase), and the tip."""
