@@ -95,7 +95,7 @@ def describe_conflict(files: list[str], *, has_markers_left: bool = False, earli
     cause = "Conflict markers are still in it" if has_markers_left else f"It conflicts with newer work on {LANDED}"
     text = (
         f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "
-        f"each conflict first. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"
+        f"each conflict last. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"
         "Git does not list them, and no git command is needed. A file without markers is binary, or was deleted on "
         "one side; make sure that it is right. Then do whatever else the task still needs."
     )

@@ -142,6 +142,7 @@ class TaskRounds:
                 )
             await attempt.update_change(ChangeState.WORKING)
             self._state.summary = await run_agent(attempt, self._worktree)
+        self._worktree.clear_stale_manifests()
         self._state.request = attempt.request
         self._state.rejections = attempt.change.rejections
         self._enter(RoundPhase.SUBMIT)
