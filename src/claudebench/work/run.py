@@ -24,7 +24,7 @@ from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
-from claudebench.work.review import GROUPS
+from claudebench.work.review.items import GROUPS
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
 from claudebench.worker.job import AskUser, ReleaseTask, SplitTask

@@ -13,7 +13,7 @@ from tests.support.pages import read_page
 from tests.support.sample_changes import add_backlog, add_landed, begin_task, pause_worker, sample_change
 
 from claudebench.work.model import LANDED
-from claudebench.work.review import read_item, split_diff
+from claudebench.work.review.items import read_item, split_diff
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -21,7 +21,7 @@ from claudebench.testing import eventually
 from claudebench.testing.server import isolated_environment
 from claudebench.work.model import LANDED
 from claudebench.work.programs.program import Program
-from claudebench.work.review import read_item
+from claudebench.work.review.items import read_item
 from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees

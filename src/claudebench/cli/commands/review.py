@@ -1,7 +1,8 @@
-"""`claudebench review`: shows the work of agents, merges it, and rejects a part of it."""
+"""`claudebench review`: shows the work of agents, and merges, rejects or drops it."""
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import click
@@ -17,60 +18,70 @@ REASON_BYTES_MAX = 4000
 review = GroupWithDefault("review", default="show", epilog=example("claudebench review --diff"))
 
 
-def _as_id(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
-    """Accept `7` as short for the task id `t-7`."""
-    return f"t-{value}" if value and value.isdigit() else value
+def _parse_id(value: str) -> str:
+    """Return a task id, or the start of a change id or commit id. `7` is short for `t-7`."""
+    if re.fullmatch(r"t-[0-9]+|[0-9a-f]{7,64}", value):
+        return value
+    if value.isdigit():
+        return f"t-{value}"
+    raise click.BadParameter("use a task's id, such as t-7, or at least 7 characters of a change id or commit id")
 
 
 @review.command(epilog=example("claudebench review t-3"))
-@click.argument("id_", metavar="[ID]", required=False, callback=_as_id, help="Show the whole change of this task.")
-@click.option("--diff", is_flag=True, help="Show the whole change of each task that has landed.")
+@click.argument("id_", metavar="[ID]", required=False, type=_parse_id, help="Show this task, change or commit in full.")
+@click.option("--diff", is_flag=True, help="Show each change that can be merged in full.")
 @with_client
 @json_option
 def show(client: TerminalClient, id_: str | None, diff: bool, json: bool) -> None:
     """Show what has landed and what needs you. The word `show` can be left out."""
-    from claudebench.cli.review import display, steps
+    from claudebench.cli.review.steps import open_review
 
-    reviewer = steps.create_reviewer(client)
-    overview = steps.run(reviewer.read(id_, full_diff=diff or bool(id_)))
-    if json:
-        display.print_json(overview)
-    elif id_:
-        display.print_changes(overview.tasks, reverts=[])
-    elif diff:
-        landed = [task for task in overview.tasks if task.group == "landed"]
-        display.print_changes(landed, overview.reverts)
-    else:
-        display.print_summary(overview, client.workspace)
+    with open_review(client, json=json) as commands:
+        commands.show(id_, with_diffs=diff)
 
 
-@review.command(epilog=example("claudebench review merge"))
+@review.command(epilog=example("claudebench review merge t-2 t-3"))
+@click.argument("ids", metavar="[ID]...", nargs=-1, type=_parse_id, help="Merge only these tasks, changes or commits.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
 @with_client
 @json_option
-def merge(client: TerminalClient, json: bool) -> None:
-    """Merge all landed work into your branch. The merge is refused if it would overwrite uncommitted work."""
-    from claudebench.cli.review import display, steps
+def merge(client: TerminalClient, ids: tuple[str, ...], yes: bool, json: bool) -> None:
+    """Merge landed changes into your branch, if the check passes with them.
 
-    result = steps.run(steps.create_reviewer(client).merge())
-    if json:
-        display.print_json(result)
-    else:
-        display.print_merge(result)
+    It asks first if review has not shown a revision, or if another change would be left out or evicted.
+    """
+    from claudebench.cli.review.steps import open_review
+
+    with open_review(client, json=json) as commands:
+        commands.merge(ids, yes=yes)
 
 
 @review.command(epilog=example('claudebench review reject t-3 "Keep the old name as well"'))
-@click.argument("id_", metavar="ID", callback=_as_id, help="Id of the task, such as t-7.")
-@click.argument("reason", help="What is wrong. The next agent reads it.")
+@click.argument("id_", metavar="ID", type=_parse_id, help="Id of the task, such as t-7.")
+@click.argument("reason", help="What is wrong. The agent reads it.")
 @with_client
 @json_option
 def reject(client: TerminalClient, id_: str, reason: str, json: bool) -> None:
-    """Revert a task and return it to the queue. Nothing changes unless the check passes without its change."""
-    from claudebench.cli.review import display, steps
+    """Send a change back to its agent. It is not merged until it is revised."""
+    from claudebench.cli.review.steps import open_review
 
     if not reason.strip() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
         raise click.BadParameter(f"write what is wrong, in at most {REASON_BYTES_MAX} bytes", param_hint="REASON")
-    rejection = steps.run(steps.create_reviewer(client).reject(id_, reason))
-    if json:
-        display.print_json(rejection)
-    else:
-        display.print_rejection(rejection)
+    with open_review(client, json=json) as commands:
+        commands.reject(id_, reason)
+
+
+@review.command(epilog=example("claudebench review drop t-4"))
+@click.argument("id_", metavar="ID", type=_parse_id, help="Id of the task, change or commit.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@with_client
+@json_option
+def drop(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
+    """Remove a change and cancel its task. The work is saved on a branch, and is never merged.
+
+    It asks first if other changes or tasks need this one.
+    """
+    from claudebench.cli.review.steps import open_review
+
+    with open_review(client, json=json) as commands:
+        commands.drop(id_, yes=yes)

@@ -12,15 +12,14 @@ import msgspec
 from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
-from claudebench.errors import count_noun
-from claudebench.work.model import LANDED, CodeChange
+from claudebench.work.model import CheckResult, CodeChange
 from claudebench.work.programs.program import last_line
-from claudebench.work.review import GROUPS, ReviewItem, count_groups, split_diff
+from claudebench.work.review.items import ReviewItem, count_groups, split_diff
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from claudebench.work.review_actions import ReviewMerge, ReviewOverview, ReviewRejection
+    from claudebench.work.review.overview import ReviewOverview
 
 Line = tuple[str, str]
 """A kind and a text. The kind selects one of the ANSI `COLOURS`; the kind `same` has no colour."""
@@ -29,7 +28,7 @@ OUTPUT_LINES = 20  # shown from the end of the check output
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 
 
-def print_json(result: ReviewOverview | ReviewMerge | ReviewRejection) -> None:
+def print_json(result: object) -> None:
     output.print_json(msgspec.to_builtins(result))
 
 
@@ -37,28 +36,9 @@ def print_summary(overview: ReviewOverview, workspace: str) -> None:
     print_lines([*_summarise(overview), *_suggest_commands(overview, workspace)])
 
 
-def print_changes(items: list[ReviewItem], reverts: list[str]) -> None:
-    lines = list(_describe_reverts(reverts))
-    for item in items:
-        lines.extend(_describe_change(item))
+def print_changes(items: list[ReviewItem]) -> None:
+    lines = [line for item in items for line in _describe_change(item)]
     print_lines(lines or [("same", "No change waits for review.")], page=True)
-
-
-def print_merge(merge: ReviewMerge) -> None:
-    additions = [f"the work of {count_noun(merge.commits, 'more task')}"] if merge.commits else []
-    additions += [f"the revert of {task_id}" for task_id in merge.reverts]
-    outcome = f"now has {', and '.join(additions)}" if additions else "has all that has landed"
-    push_hint = f"; to publish it, type: git push {merge.remote} {merge.target}" if merge.remote else ""
-    output.print_text(f"{merge.target} {outcome}{push_hint}")
-
-
-def print_rejection(rejection: ReviewRejection) -> None:
-    outcome = "is back in the queue, with your reason" if rejection.retried else "is no longer known to the server"
-    lines = [f"{rejection.id} is reverted, and {outcome}"]
-    if rejection.was_merged:
-        lines.append("to remove it from your branch too, type: claudebench review merge")
-    lines += [f"{task.id} depends on it ({task.status}): {task.text}" for task in rejection.dependents]
-    output.print_rows([line] for line in lines)
 
 
 def _summarise(overview: ReviewOverview) -> Iterator[Line]:
@@ -68,9 +48,7 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
         headline["landed"] += ", check passes" if overview.check == "passed" else ", unchecked"
     if usage := describe_usage(overview.usage or {}):
         headline["usage"] = usage
-    if headline or not overview.reverts:
-        yield "file", " · ".join(headline.values()) or "Nothing waits for review."
-    yield from _describe_reverts(overview.reverts)
+    yield "file", " · ".join(headline.values()) or "Nothing waits for review."
     for reason in overview.pauses:
         yield "warning", f"paused: {_indent(reason).lstrip()}"
     for item in overview.tasks:
@@ -88,21 +66,17 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     yield "same", _title(item)
     change = item.change or CodeChange()
     for warning in change.warnings:
-        yield "warning", f"       ! {_shorten(warning)}"
+        yield "warning", f"       ! {shorten(warning)}"
     details = [item.detail] if item.detail else []
     check_error = last_line(change.check.output)
     if item.group == "check failed" and check_error not in item.detail:
         details.append(check_error)
+    details += [*item.notes, *item.check_notes]
     if item.worktree:
-        state = "in progress" if item.is_in_progress else "work is kept"
+        state = "in progress" if item.status == "in_progress" else "work is kept"
         details.append(f"{state} in {item.worktree}")
     for detail in details:
-        yield "same", f"       {_shorten(detail)}"
-
-
-def _describe_reverts(task_ids: list[str]) -> Iterator[Line]:
-    for task_id in task_ids:
-        yield "warning", f"the revert of {_shorten(task_id)} has landed, and is not yet in your branch"
+        yield "same", f"       {shorten(detail)}"
 
 
 def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line]:
@@ -115,9 +89,8 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
     if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
     commands.sort()
-    if "landed" in examples:
+    if any(item.is_mergeable for item in overview.tasks):
         commands.insert(0, "review --diff")
-    if "landed" in examples or overview.reverts:
         commands.append("review merge")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
     if commands:
@@ -133,15 +106,15 @@ def _describe_change(item: ReviewItem) -> Iterator[Line]:
     yield "title", f"\n{_title(item)}"
     for warning in change.warnings:
         yield "warning", f"! {output.format_cell(warning)}"
+    for note in [*item.notes, *item.check_notes]:
+        yield "same", f"       {shorten(note)}"
     paragraphs = [item.detail, change.summary]
     if item.worktree:
         paragraphs.append(f"Work is kept in {item.worktree}")
     for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary
         if paragraph:
             yield "same", f"\n{_indent(paragraph)}"
-    if change.check.state != "unchecked":
-        yield "hunk", f"\nThe check {change.check.state}: {output.format_cell(change.check.command)}"
-        yield "header", _indent(change.check.output)
+    yield from _describe_check(change.check)
     if change.diff:
         for kind, text in split_diff(change.diff):
             yield kind, f"\n{text}" if kind == "file" else text
@@ -152,22 +125,29 @@ def _describe_change(item: ReviewItem) -> Iterator[Line]:
         yield "warning", "! This is only the start of the diff. Git has all of it, in the repository of the worker."
 
 
+def _describe_check(check: CheckResult) -> Iterator[Line]:
+    if check.state != "unchecked":
+        yield "hunk", f"\nThe check {check.state}: {output.format_cell(check.command)}"
+        yield "header", _indent(check.output)
+    if check.flaky_output:
+        yield "warning", "\nIts first try failed:"
+        yield "header", _indent(check.flaky_output)
+
+
 def _title(item: ReviewItem) -> str:
     """Return a task's row: its id, state, text, size and usage."""
-    label = ""
-    if item.group:  # a task with nothing to review has no group
-        label = GROUPS[item.group].singular.removesuffix(f" on {LANDED}")
-    elif item.commit:
-        label = "merged"
-    title = f"{item.id:<5}  {label:<15}  {_shorten(item.text)}  {item.size}".rstrip()
-    if item.group in {"landed", "session"} and item.change and item.change.check.state == "unchecked":
+    title = f"{item.id:<5}  {item.label:<15}  {shorten(item.text)}  {item.size}".rstrip()
+    if item.revision > 1:
+        title += f"  revision {item.revision}"
+    if item.group in {"landed", "no task", "session"} and item.change and item.change.check.state == "unchecked":
         title += "  unchecked"
     if usage := describe_usage(item.usage):
         title += f"  {usage}"
     return title
 
 
-def _shorten(text: str) -> str:
+def shorten(text: str) -> str:
+    """Return the start of a text, on one line."""
     line = " ".join(text.split())
     return line if len(line) <= LINE_MAX else f"{line[:LINE_MAX]}..."
 

@@ -1,49 +1,166 @@
-"""Runs a review action in the terminal, and prints its progress and errors."""
+"""Runs the review commands in the terminal, with their questions, progress and errors."""
 
 from __future__ import annotations
 
 import asyncio
+import sys
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
+import click
 from click.exceptions import Exit
 
 from claudebench.cli import output
 from claudebench.cli.caller import current_user_name
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
-from claudebench.cli.review.display import print_check_output
+from claudebench.cli.review import display, results
+from claudebench.client.async_client import AsyncClient
+from claudebench.errors import Conflict, SettingsError
+from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.review_actions import Reviewer
+from claudebench.work.model import list_names
+from claudebench.work.review import decisions, overview
+from claudebench.work.review.repository import open_queue, read_reviewed_series
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Iterator, Sequence
 
     from claudebench.cli.client import TerminalClient
-
-T = TypeVar("T")
-
-
-def create_reviewer(client: TerminalClient) -> Reviewer:
-    """Return a reviewer for the working directory that prints to stderr."""
-    return Reviewer(
-        client=client,
-        directory=Path.cwd(),
-        user_name=current_user_name,
-        progress=output.progress,
-        on_warning=output.print_note,
-        on_check_failed=print_check_output,
-    )
+    from claudebench.work.review.repository import ReviewedSeries
 
 
-def run(action: Coroutine[Any, Any, T]) -> T:
-    """Run a review action. If git fails or the merge queue is paused, print the reason and exit."""
+class ReviewProgress:
+    """Shows on stderr what the merge queue is doing for a command."""
+
+    def __init__(self) -> None:
+        self._bar = ExitStack()
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Show progress during a block that first waits for its turn in the queue."""
+        with self._bar:
+            self._show("waiting for the merge queue")
+            yield
+
+    def set_check(self, description: str) -> None:
+        self._show(f"checking {description}" if description else "updating the branches")
+        if description and not sys.stderr.isatty():
+            output.print_note(f"checking {description}")
+
+    def announce(self, event: str, text: str) -> None:
+        if event not in set(ChangeState):  # the command's result names the changes that have left the series
+            output.print_note(text)
+
+    def _show(self, description: str) -> None:
+        self._bar.close()
+        self._bar.enter_context(output.progress(description))
+
+
+class TerminalReview:
+    """The review commands for the working directory.
+
+    The event loop stops between their steps, so that Ctrl-C interrupts a question or the pager at once.
+    """
+
+    def __init__(self, client: TerminalClient, lock_client: AsyncClient, runner: asyncio.Runner, *, json: bool) -> None:
+        self._client = client
+        self._lock_client = lock_client
+        self._run = runner.run
+        self._json = json
+        self._progress = ReviewProgress()
+
+    def show(self, name: str | None, *, with_diffs: bool) -> None:
+        """Print one change, the changes that can be merged, or the summary."""
+        series, problem = self._try_to_read_series()
+        if name:
+            found = self._run(overview.read_one(self._client, series, name))
+            detailed = found.tasks
+        else:
+            found = self._run(overview.read_all(self._client, series, with_diffs=with_diffs))
+            detailed = [item for item in found.tasks if with_diffs and item.is_mergeable]
+        if problem and any(item.is_mergeable for item in found.tasks):
+            output.print_note(f"this is not compared with git: {problem}")
+        if self._json:
+            display.print_json(found)
+        elif name or with_diffs:
+            display.print_changes(detailed)
+        else:
+            display.print_summary(found, self._client.workspace)
+        if series:
+            self._run(overview.mark_shown(series, detailed))
+
+    def reject(self, name: str, reason: str) -> None:
+        """Return a change to its agent."""
+        series, _ = self._try_to_read_series()
+        rejection = decisions.reject(self._client, series, name, reason, current_user_name())
+        self._print(rejection, results.describe_rejection(rejection))
+
+    def drop(self, name: str, *, yes: bool) -> None:
+        """Drop a change. Ask first if that affects other work."""
+        series = self._read_series()
+        preview = self._run(decisions.preview_drop(self._client, series, name))
+        if not yes:
+            _confirm(list(results.warn_of_drop(preview)), f"Drop {preview.change.name}?", "Nothing was dropped")
+        with self._progress.waiting():
+            drop = self._run(decisions.drop(self._client, series, preview, current_user_name()))
+        self._print(drop, results.describe_drop(drop))
+
+    def merge(self, names: Sequence[str], *, yes: bool) -> None:
+        """Merge changes. Ask first if review has not shown one of them, or if that affects other work."""
+        series = self._read_series()
+        preview = self._run(decisions.preview_merge(self._client, series, names))
+        chosen = [change.name for change in preview.proposal.changes]
+        if chosen and not yes:
+            question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
+            _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
+        with self._progress.waiting():
+            merge = self._run(decisions.merge(series, preview.proposal))
+        self._print(merge, results.describe_merge(merge))
+
+    def _read_series(self) -> ReviewedSeries:
+        queue = self._run(open_queue(Path.cwd(), self._client, self._lock_client, self._progress))
+        return self._run(read_reviewed_series(queue))
+
+    def _try_to_read_series(self) -> tuple[ReviewedSeries | None, str]:
+        """Return the series, or None and the reason. The server's records are then the only source."""
+        try:
+            return self._read_series(), ""
+        except SettingsError as error:
+            return None, error.message
+        except (MergeQueuePaused, OSError) as error:
+            return None, str(error)
+
+    def _print(self, result: object, lines: Iterator[str]) -> None:
+        if self._json:
+            display.print_json(result)
+        else:
+            output.print_rows([line] for line in lines)
+
+
+@contextmanager
+def open_review(client: TerminalClient, *, json: bool) -> Iterator[TerminalReview]:
+    """Yield the review commands. If git fails or the merge queue is paused, print the reason and exit."""
     streams.clean_up_when_terminated()
     try:
-        return asyncio.run(action)
+        with asyncio.Runner() as runner, closing(AsyncClient(**client.options())) as lock_client:
+            yield TerminalReview(client, lock_client, runner, json=json)
     except (MergeQueuePaused, GitError) as error:
-        output.print_note(f"claudebench: {error}")  # it can have several lines with commands
+        output.print_note(f"claudebench: {error}")
         if isinstance(error, MergeQueuePaused) and error.check:
-            print_check_output(error.check.output)
+            display.print_check_output(error.check.output)
         raise Exit(CONFLICT) from None
+
+
+def _confirm(warnings: list[str], question: str, refusal: str) -> None:
+    """Print any warnings, and raise `Conflict` unless the user accepts them on a terminal."""
+    if not warnings:
+        return
+    for warning in warnings:
+        output.print_note(output.format_cell(warning))
+    if not sys.stdin.isatty():
+        raise Conflict(f"{refusal}. To confirm without a terminal, add --yes.")
+    if not click.confirm(question, err=True):
+        raise Conflict(f"{refusal}.")

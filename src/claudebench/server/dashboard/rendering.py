@@ -24,7 +24,7 @@ from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import KEYS, SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
-from claudebench.work.review import split_diff
+from claudebench.work.review.items import split_diff
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.attention import Attention

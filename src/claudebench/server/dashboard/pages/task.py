@@ -13,9 +13,9 @@ from claudebench.domains.tasks.history import LEFT_OUT
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import describe_json, describe_value
-from claudebench.server.dashboard.page import PageContent, read_record, read_saved_calls
+from claudebench.server.dashboard.page import PageContent, read_change, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
-from claudebench.work.review import read_item
+from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -249,7 +249,7 @@ async def read_task(page: PageRequest) -> PageContent:
     values = {
         "row": TaskRow(workspace, task),
         "task": task,
-        "item": read_item(json.loads(encode_json(task))),
+        "item": read_item(json.loads(encode_json(task)), await read_change(page, workspace, id_)),
         "created_ms": unix_ms(task.created_at),
         "why": await page.read("task.why", workspace, id=id_) if is_open else None,
         "holder": holder.session if holder else None,

@@ -1,0 +1,107 @@
+"""The lines that review prints before and after a decision."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from claudebench.cli.output import with_workspace
+from claudebench.cli.review.display import shorten
+from claudebench.errors import count_noun
+from claudebench.work.change import ChangeState
+from claudebench.work.model import LANDED, list_names
+from claudebench.work.review.decisions import list_affected
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.work.review.decisions import (
+        AffectedChange,
+        DropPreview,
+        MergePreview,
+        ReviewDrop,
+        ReviewMerge,
+        ReviewRejection,
+    )
+
+
+def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
+    """Yield who gets the rejected change, and which tasks wait for it."""
+    if not rejection.agent:
+        yield f"{rejection.id} is back in the queue, with your reason"
+    elif rejection.obstacle:
+        yield f"{rejection.id} will go back to {rejection.agent}, in the same conversation"
+    else:
+        yield f"{rejection.id} is back with {rejection.agent}, in the same conversation"
+    if rejection.was_merged:
+        yield "it is already merged, so the correction will be a commit of its own"
+    for task in rejection.dependents:
+        yield f"{task.id} depends on it, and waits for the revision: {shorten(task.text)}"
+    if rejection.obstacle:
+        yield with_workspace(f"{rejection.obstacle} To continue, type: {rejection.next_step}")
+
+
+def warn_of_drop(preview: DropPreview) -> Iterator[str]:
+    """Yield what a drop would do to other work."""
+    yield from _warn_of_evictions(preview.evictions)
+    for task in preview.dependents:
+        yield f"{task.id} depends on it, and would wait for your decision: {shorten(task.text)}"
+
+
+def describe_drop(drop: ReviewDrop) -> Iterator[str]:
+    """Yield where the dropped work is, and what has happened to other work."""
+    outcome = "is closed, and your branch stays as it is" if drop.only_closed else "is dropped"
+    saved = f" · its work is saved on {drop.branch}" if drop.branch else ""
+    yield f"{drop.id} {outcome}{saved}"
+    yield from _describe_evictions(drop.evictions)
+    for task in drop.dependents:
+        yield f"{task.id} depends on it, and waits for your decision: {shorten(task.text)}"
+    if drop.problem:
+        yield f"The drop is recorded and holds, but {LANDED} has the change until its next rebuild."
+        yield drop.problem
+
+
+def warn_of_merge(preview: MergePreview) -> Iterator[str]:
+    """Yield the revisions that review has not shown, and what a merge would do to other changes."""
+    for change in preview.unshown:
+        revision = f"revision {change.revision} of " if change.revision > 1 else ""
+        origin = "" if change.record.task_id else ", which belongs to no task"
+        yield f"review has not shown {revision}{change.name}{origin}: {shorten(change.commits[0].subject)}"
+    if preview.unshown:
+        yield "to read the changes, type: claudebench review --diff"
+    for omitted in list_affected(preview.proposal.left_out):
+        yield f"{omitted.id} would be left out: it {omitted.reason}"
+    yield from _warn_of_evictions(list_affected(preview.proposal.evictions))
+
+
+def describe_merge(merge: ReviewMerge) -> Iterator[str]:
+    """Yield what the target has gained, and what has happened to other changes."""
+    names = list_names(merge.merged) if merge.merged else ""
+    gain = f"{merge.target} has {count_noun(merge.commits, 'more commit')}"
+    if not merge.merged:
+        yield f"there is nothing to merge into {merge.target}"
+    elif merge.check.state == "passed":
+        second_try = " at the second try" if merge.check.flaky_output else ""
+        duration = f" ({merge.check.seconds:.0f} s)" if merge.check.seconds >= 1 else ""
+        yield f"the check passes on {merge.target} with {names}{second_try}{duration} · {gain}"
+    else:
+        yield f"merged {names} without a check · {gain}"
+    for change in merge.left_out:
+        yield f"{change.id} is left out: it {change.reason}"
+    yield from _describe_evictions(merge.evictions)
+    if merge.merged and merge.remote:
+        yield f"{merge.target} is not pushed to {merge.remote} yet"
+    if merge.problem:
+        yield f"The merge is done, but {LANDED} is not rebuilt yet."
+        yield merge.problem
+
+
+def _warn_of_evictions(evictions: list[AffectedChange]) -> Iterator[str]:
+    for change in evictions:
+        outcome = "go back to the queue" if change.state is ChangeState.EVICTED else "be set aside"
+        yield f"{change.id} {change.reason}, and would {outcome}"
+
+
+def _describe_evictions(evictions: list[AffectedChange]) -> Iterator[str]:
+    for change in evictions:
+        outcome = "back in the queue" if change.state is ChangeState.EVICTED else "set aside"
+        yield f"{change.id} {change.reason}, and is {outcome}"

@@ -1,0 +1,254 @@
+"""The user's decisions about changes: reject, drop and merge.
+
+A drop and a merge each have a preview, which takes no lock. The queue thus keeps running while the user reads it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
+from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue import target
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import CheckResult, RoundState
+from claudebench.work.review.items import UNFINISHED, read_item
+from claudebench.work.review.repository import find_change, list_tasks
+from claudebench.worker.job import to_utf8
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from claudebench.client.client import Client
+    from claudebench.work.merge_queue.view import ChangeRemoval, SeriesChange
+    from claudebench.work.review.repository import NamedChange, ReviewedSeries
+
+
+class DependentTask(msgspec.Struct):
+    """An unfinished task that depends on a rejected or dropped one."""
+
+    id: str
+    text: str
+
+
+class AffectedChange(msgspec.Struct):
+    """A change that is left out of a merge, or leaves the series. `reason` continues a sentence after its id."""
+
+    id: str
+    reason: str
+    state: ChangeState
+
+
+class ReviewRejection(msgspec.Struct, rename="camel", kw_only=True):
+    """The result of a rejection.
+
+    Args:
+        agent: the program whose conversation this clone can resume; '' if a new conversation starts.
+        obstacle: why no worker takes the task now, or ''. `next_step` is a command that helps.
+        was_merged: whether the target already has the rejected revision.
+    """
+
+    id: str
+    agent: str = ""
+    obstacle: str = ""
+    next_step: str = ""
+    was_merged: bool
+    dependents: list[DependentTask]
+
+
+class DropPreview(NamedTuple):
+    """What a drop would do to other work. With `only_closes`, the target has the change, and keeps it."""
+
+    change: NamedChange
+    evictions: list[AffectedChange]
+    dependents: list[DependentTask]
+    only_closes: bool
+
+
+class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
+    """The result of a drop. `branch` keeps the work. `problem` is why the series is not rebuilt yet, or ''."""
+
+    id: str
+    branch: str
+    only_closed: bool
+    dependents: list[DependentTask]
+    evictions: list[AffectedChange] = []
+    problem: str = ""
+
+
+class MergePreview(NamedTuple):
+    """What a merge would do. `unshown` are its changes whose diff review has not printed."""
+
+    proposal: target.MergeProposal
+    unshown: list[SeriesChange]
+
+
+class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
+    """The result of a merge. `problem` is why the rest of the series is not rebuilt yet, or ''."""
+
+    target: str
+    remote: str
+    merged: list[str]
+    commits: int
+    check: CheckResult
+    left_out: list[AffectedChange]
+    evictions: list[AffectedChange]
+    problem: str
+
+
+def reject(client: Client, series: ReviewedSeries | None, name: str, reason: str, author: str) -> ReviewRejection:
+    """Return a change to its agent. It stays in the series meanwhile, so no branch moves and no check runs."""
+    change = find_change(client, series, name)
+    reply = client.call("change.reject", reason=reason, instanceId=author, **_identify(series, change))
+    record = msgspec.convert(reply, ChangeRecord)
+    rejection = ReviewRejection(
+        id=record.task_id,
+        was_merged=record.merged_revision >= record.landed_revision > 0,
+        dependents=_find_dependents(client, record.task_id),
+    )
+    if series:
+        rejection.was_merged |= series.is_unpushed(record.id)
+        state = LocalNotes(series.queue.refs.state_dir / "conversations", RoundState).get(record.id)
+        rejection.agent = state.agent if state and state.conversation else ""
+    why = client.call("task.why", id=record.task_id)
+    # A busy worker takes the task by itself.
+    if why["status"] == "pending" and why.get("nextStep") and why["reason"] != "capacity":
+        rejection.obstacle = why["explanation"]
+        rejection.next_step = why["nextStep"]
+    return rejection
+
+
+async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> DropPreview:
+    """Return what a drop would do, as far as that is known without a check."""
+    change = find_change(client, series, name)
+    record = change.record
+    if _is_merged(series, change):
+        advice = f'; to have it corrected, type: claudebench review reject {change.name} "REASON"'
+        raise Conflict(f"{change.name} is already merged{advice if change.task else ''}")
+    if not record:
+        raise Conflict(f"{change.name} has no change; to cancel it, type: claudebench task cancel {change.name}")
+    is_dropped = record.state is ChangeState.DROPPED
+    only_closes = record.state is ChangeState.PROBABLY_MERGED or (is_dropped and record.merged_revision > 0)
+    if only_closes or is_dropped:
+        return DropPreview(change, evictions=[], dependents=[], only_closes=only_closes)
+    evictions = await series.queue.foresee_drop(series.view, [change.id])
+    return DropPreview(change, list_affected(evictions), _find_dependents(client, change.name), only_closes=False)
+
+
+async def drop(client: Client, series: ReviewedSeries, preview: DropPreview, author: str) -> ReviewDrop:
+    """Save a change on its branch, record the drop, and rebuild the series. After a kill, this can be repeated."""
+    queue = series.queue
+    change = preview.change
+    in_git = series.changes.get(change.id)
+    if in_git:
+        await queue.refs.keep_locally(in_git.saved_branch, in_git.commits[-1].id)
+        if preview.only_closes and in_git.record.is_in_series:
+            # The server must first record that it is probably merged, or the drop would cancel its task.
+            await queue.rebuild()
+    reply = client.call("change.drop", instanceId=author, **_identify(series, change))
+    result = ReviewDrop(
+        id=change.name,
+        branch=msgspec.convert(reply, ChangeRecord).saved_branch,
+        only_closed=preview.only_closes,
+        dependents=preview.dependents,
+    )
+    if in_git:
+        try:
+            rebuilt = await queue.rebuild()
+            result.evictions = list_affected(removal for removal in rebuilt.removals if not removal.is_recorded)
+        except (MergeQueuePaused, GitError, ClaudeBenchError) as error:  # every later rebuild omits the change
+            result.problem = str(error)
+    if result.branch and not await queue.git.resolve(f"refs/heads/{result.branch}"):
+        result.branch = ""  # only another clone has the commits
+    return result
+
+
+async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[str]) -> MergePreview:
+    """Return what a merge of the named changes would do, or without names a merge of all."""
+    change_ids = []
+    for name in names:
+        change = find_change(client, series, name)
+        if change.id in change_ids:
+            raise InvalidParams(f"{change.name} is named twice; name each change once")
+        if change.id not in series.unmerged:
+            raise Conflict(f"Nothing was merged, because {change.name} {_explain_absence(series, change)}.")
+        change_ids.append(change.id)
+    view = await target.view_from_local_target(series.queue, series.view)
+    proposal = await target.propose_merge(series.queue, view, change_ids)
+    unshown = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
+    return MergePreview(proposal, unshown)
+
+
+async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:
+    """Merge the proposed revisions, and no others, into the local target."""
+    if proposal.changes:
+        result = await target.merge(series.queue, proposal)
+    else:
+        result = target.MergeResult([], CheckResult("unchecked"), proposal.left_out, evictions=[])
+    return ReviewMerge(
+        target=series.queue.project.target,
+        remote=series.queue.project.remote,
+        merged=[change.name for change in result.changes],
+        commits=sum(len(change.commits) for change in result.changes),
+        check=result.check,
+        left_out=list_affected(result.left_out),
+        evictions=list_affected(result.evictions),
+        problem=result.problem,
+    )
+
+
+def list_affected(removals: Iterable[ChangeRemoval]) -> list[AffectedChange]:
+    """Return the name, the reason and the new state of each removal."""
+    return [AffectedChange(removal.change.name, to_utf8(removal.reason), removal.state) for removal in removals]
+
+
+def _identify(series: ReviewedSeries | None, change: NamedChange) -> dict[str, Any]:
+    """Return the parameters that name a change in a decision, with what the server has not recorded about it."""
+    outcome = _find_unrecorded(series, change) if series else None
+    if series and outcome:
+        return {"id": change.id, "series": series.queue.refs.series, "landed": msgspec.to_builtins(outcome)}
+    if not change.record:
+        raise Conflict(f"{change.name} has no change; to see why, type: claudebench task why {change.name}")
+    return {"id": change.id}
+
+
+def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutcome | None:
+    for finding in reversed(series.view.findings):
+        if finding.id == change.id:
+            return finding
+    if change.id in series.changes and change.id not in series.view.records:
+        return series.changes[change.id].outcome(ChangeState.LANDED)
+    if not change.record and _is_merged(series, change):
+        tip = series.view.tips.target
+        return ChangeOutcome(id=change.id, task_id=change.name, state=ChangeState.MERGED, revision=1, merged_into=tip)
+    return None
+
+
+def _is_merged(series: ReviewedSeries, change: NamedChange) -> bool:
+    if change.record:
+        return change.record.state is ChangeState.MERGED or series.is_unpushed(change.id)
+    return bool(read_item(change.task).commit)  # it landed and left the series before the server kept records
+
+
+def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
+    """Return why a change is not in the series, as the end of a sentence that starts with its name."""
+    record = change.record
+    if _is_merged(series, change):
+        return "is already merged"
+    if record and record.state is ChangeState.DROPPED:
+        return "was dropped"
+    if record and record.saved_branch:
+        return f"has left the series. `claudebench review {change.name}` shows why"
+    if record and record.is_in_series:
+        return "has landed in another clone"
+    return "has not landed yet"
+
+
+def _find_dependents(client: Client, task_id: str) -> list[DependentTask]:
+    tasks = [task for status in UNFINISHED for task in list_tasks(client, status)]
+    tasks.sort(key=lambda task: task["createdAt"])
+    return [DependentTask(task["id"], task["text"]) for task in tasks if task_id in task["dependsOn"]]

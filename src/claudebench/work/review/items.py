@@ -1,0 +1,323 @@
+"""What review shows of a task and its change, in the terminal and on the dashboard.
+
+Any client can write the metadata and the result of a task. A value with an unexpected form counts as absent.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+from itertools import groupby
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.errors import count_noun
+from claudebench.work.change import ChangeRecord, ChangeState
+from claudebench.work.model import LANDED, CheckResult, CodeChange, FileChange, list_names
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+T = TypeVar("T")
+
+
+class GroupTitle(NamedTuple):
+    """The words after the number of tasks in a review group: `1 asks you`, `2 ask you`."""
+
+    singular: str
+    plural: str
+
+
+GROUPS = {
+    "landed": GroupTitle(f"landed on {LANDED}", f"landed on {LANDED}"),
+    "no task": GroupTitle("without a task", "without a task"),
+    "merged anyway": GroupTitle("merged anyway", "merged anyway"),
+    "probably merged": GroupTitle("probably merged", "probably merged"),
+    "set aside": GroupTitle("set aside", "set aside"),
+    "question": GroupTitle("asks you", "ask you"),
+    "budget": GroupTitle("over budget", "over budget"),
+    "check failed": GroupTitle("still fails", "still fail"),
+    "failed": GroupTitle("failed", "failed"),
+    "no change": GroupTitle("changed nothing", "changed nothing"),
+    "blocked": GroupTitle("blocked", "blocked"),
+    "missing": GroupTitle("not on the branch", "not on the branch"),
+    "elsewhere": GroupTitle("in another clone", "in another clone"),
+    "unpushed": GroupTitle("merged, not pushed", "merged, not pushed"),
+    "kept": GroupTitle("kept worktree", "kept worktrees"),
+    "rejected": GroupTitle("rejected", "rejected"),
+    "evicted": GroupTitle("evicted", "evicted"),
+    "open": GroupTitle("not finished", "not finished"),
+    "session": GroupTitle("from a session", "from sessions"),
+}
+"""The groups into which review sorts tasks, in display order."""
+REJECT = 'review reject {id} "REASON"'
+DROP = "review drop {id}"
+RETRY = "task retry {id}"
+ANSWER = 'task answer {id} "ANSWER"'
+COMMANDS = {
+    "landed": [REJECT, DROP],
+    "no task": [DROP],
+    "merged anyway": [DROP, REJECT],
+    "probably merged": [DROP, REJECT, RETRY],
+    "set aside": [DROP, REJECT, RETRY],
+    "question": [ANSWER],
+    "budget": ["budget raise {id}"],
+    "check failed": [RETRY],
+    "failed": [RETRY],
+    "no change": [ANSWER, "task answer {id} --accept", "task cancel {id}"],
+    "missing": [RETRY],
+    "elsewhere": [REJECT, DROP],
+}
+"""The commands that the user can run next, by group."""
+UNFINISHED = ("in_progress", "pending")
+STATUSES = ("completed", "failed", *UNFINISHED)
+RECENT = timedelta(days=1)  # how long a session's work and a kept worktree are listed, since no merge ends that
+FILE_HEADER = re.compile(r"diff --git (?:a/(.*) b/\1$|(.*))")
+
+
+class TaskResult(msgspec.Struct):
+    """The result of a completed task. `branch` is set by the merge queue, and empty for an interactive session."""
+
+    summary: str = ""
+    commit: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,64}\Z")] | None = ""
+    branch: str = ""
+    files: list[str] = []
+    check: Literal["passed", "failed", "unchecked", ""] = ""
+
+
+class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
+    """A task with its change, or a change without a task.
+
+    Args:
+        id: the task's id, or else the change's.
+        status: the task's status; '' without a task.
+        group: a key of `GROUPS`, or '' if there is nothing to review.
+        state: the change's state, if it has a record.
+        revision: the latest revision that has landed. `commit` is its last commit.
+        is_mergeable: whether a merge of everything would take the change.
+        detail: the question, error or obstacle.
+        notes: further facts about the change, such as the branch on which it is saved.
+        branch: the worktree's branch.
+        usage: the task's row of `usage.list`.
+    """
+
+    id: str = ""
+    created_at: str = ""
+    text: str = ""
+    status: str = ""
+    group: str = ""
+    change_id: str = ""
+    state: ChangeState | None = None
+    revision: int = 0
+    commit: str = ""
+    is_mergeable: bool = False
+    change: CodeChange | None = None
+    detail: str = ""
+    notes: list[str] = []
+    saved_branch: str = ""
+    worktree: str = ""
+    branch: str = ""
+    usage: dict[str, Any] = {}
+
+    @property
+    def order(self) -> tuple[int, int]:
+        """The sort key: the position of the group, then the task number."""
+        number = int(self.id.removeprefix("t-")) if self.status else 0
+        return list(GROUPS).index(self.group), number
+
+    @property
+    def label(self) -> str:
+        """The group's title, or else how the change has ended, such as `merged`; '' if it has neither."""
+        if self.group:
+            return GROUPS[self.group].singular.removesuffix(f" on {LANDED}")
+        return str(self.state) if self.state in {ChangeState.MERGED, ChangeState.DROPPED} else ""
+
+    @property
+    def check_notes(self) -> list[str]:
+        """The facts that weaken a passed check."""
+        if not self.change or self.change.check.state != "passed":
+            return []
+        notes = []
+        if others := [name for name in self.change.check.batch if name != self.id]:
+            notes.append(f"checked together with {list_names(others)}")
+        if self.change.check.flaky_output:
+            notes.append("the check passed at the second try")
+        return notes
+
+    @property
+    def size(self) -> str:
+        """The size of the change, such as `2 files +12 -1`. A session reports no line counts."""
+        change = self.change
+        if not change or not change.file_count:
+            return ""
+        lines = f" +{change.added} -{change.deleted}" if change.added or change.deleted else ""
+        return count_noun(change.file_count, "file") + lines
+
+    @property
+    def commands(self) -> list[str]:
+        """The commands that the user can run next for this task, without the leading `claudebench`."""
+        commands = COMMANDS.get(self.group, [])
+        if self.group == "rejected" and self.status not in UNFINISHED:  # no agent will revise it
+            commands = [DROP, RETRY]
+        return [command.format(id=self.id) for command in commands if self.status or command == DROP]
+
+
+def read_item(task: dict[str, Any] | None, record: ChangeRecord | None = None) -> ReviewItem:
+    """Return the review item for a task from `task.get` or `task.list`, for a change's record, or for both."""
+    item = _read_task(task) if task else ReviewItem()
+    if record:
+        _add_record(item, record)
+    if item.group == "failed" and item.change and item.change.check.has_failed:
+        item.group = "check failed"
+    return item
+
+
+def _read_task(task: dict[str, Any]) -> ReviewItem:
+    """Return a task's item, in the group that it has apart from its change."""
+    metadata = task["metadata"]
+    status = task["status"]
+    worktree = _convert(metadata.get("worktree"), dict[str, str]) or {}
+    result = _convert(task.get("result"), TaskResult) or TaskResult()
+    is_function_call = "type" in task
+    item = ReviewItem(
+        id=task["id"],
+        created_at=task["createdAt"],
+        text=task["text"],
+        status=status,
+        change=_convert(metadata.get("change"), CodeChange),  # earlier versions stored it there
+        worktree=worktree.get("path", ""),
+        branch=worktree.get("branch", ""),
+    )
+    is_recent = status == "completed" and datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < RECENT
+    if status == "completed" and result.commit and result.branch == LANDED:
+        item.commit = result.commit
+        item.change = item.change or _change_of(result)
+        item.group = "kept" if item.worktree and is_recent else ""
+    elif status == "completed" and (result.check or result.files) and not result.branch:
+        # An interactive session did the task in the user's checkout.
+        item.group = "session" if is_recent else ""
+        item.change = _change_of(result)
+    elif status == "completed" and item.worktree and not result.summary:
+        # The program completed its task itself, and so bypassed the merge queue.
+        item.group = "missing"
+        item.detail = "It was completed before its change had landed."
+    elif question := task.get("question"):
+        item.group = question["kind"]
+        item.detail = question["text"]
+    elif status == "failed" and not is_function_call:
+        item.group = "failed"
+        error = task.get("error") or ""
+        item.detail = str(error.get("message", error) if isinstance(error, dict) else error)
+    elif status in UNFINISHED and not is_function_call:
+        item.group = "blocked" if task.get("blocked") else "open"
+        if dependencies := task.get("openDependencies"):
+            item.detail = f"waits for {', '.join(dependencies)}"
+    return item
+
+
+def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
+    """Add a change's record to an item. A question or a failure of the task keeps its group."""
+    item.id = item.id or record.id
+    item.text = item.text or record.title
+    item.change_id = record.id
+    item.state = record.state
+    item.revision = record.landed_revision
+    item.commit = record.commits[-1] if record.commits else item.commit
+    item.is_mergeable = record.is_in_series and record.accepts(record.landed_revision)
+    item.change = record.details or item.change
+    item.saved_branch = record.saved_branch
+    group = _group_change(item, record)
+    if group and item.group in {"", "open", "kept", "missing"}:
+        item.group = group
+        item.detail = item.detail if item.status in UNFINISHED else ""
+    item.notes = list(_describe_record(item, record))
+
+
+def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
+    """Return the group for a change, or ''. States such as `queued` play no part, as they outlast a killed worker."""
+    if item.is_mergeable:
+        return "landed" if item.status else "no task"
+    if record.state is ChangeState.DROPPED:
+        return "merged anyway" if record.merged_revision else ""
+    is_unfinished = item.status in UNFINISHED
+    if record.awaits_revision and (is_unfinished or record.is_in_series):
+        return "rejected"
+    if is_unfinished:  # the user may have retried a change that was set aside
+        return "evicted" if record.state is ChangeState.EVICTED else ""
+    return {ChangeState.PROBABLY_MERGED: "probably merged", ChangeState.SET_ASIDE: "set aside"}.get(record.state, "")
+
+
+def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
+    """Yield the notes on a change: why it is in its state, where it is, and what the user can do."""
+    if not item.status:
+        yield "it belongs to no task"
+    if record.state is ChangeState.REJECTED:
+        yield f"your reason: {record.reason}"
+    elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
+        yield f"it {record.reason}"
+    if item.group == "rejected":
+        progress = {"in_progress": "it is being revised", "pending": "it waits for an agent to revise it"}
+        yield progress.get(item.status, "its task has ended, so no agent revises it")
+    if item.group == "merged anyway":
+        yield "you dropped it, but the target branch has it; another drop closes this report"
+    elif record.awaits_revision and record.merged_revision >= record.landed_revision > 0:
+        yield "the target branch has the rejected revision"
+    if item.is_mergeable and item.group not in {"landed", "no task"}:
+        yield "its change has landed, and can be merged"
+    if record.saved_branch:
+        yield f"it is saved on {record.saved_branch}"
+    if item.status and item.group in {"probably merged", "set aside"}:
+        yield "a drop closes it, a rejection sends it back to its agent, and a retry replays it"
+
+
+def _convert(value: object, type_: type[T]) -> T | None:
+    try:
+        return msgspec.convert(value, type_)
+    except (msgspec.ValidationError, UnicodeError):
+        return None
+
+
+def _change_of(result: TaskResult) -> CodeChange:
+    """Return the change as far as a task's result describes it: with file names, but no line counts or diff."""
+    files = [FileChange(path, added=0, deleted=0) for path in result.files]
+    check = CheckResult(result.check or "unchecked")
+    return CodeChange(files=files, file_count=len(files), check=check, summary=result.summary)
+
+
+def count_groups(items: Iterable[ReviewItem]) -> dict[str, str]:
+    """Return a title such as `1 asks you` for each group that has tasks, in the order of `GROUPS`."""
+    counts = Counter(item.group for item in items)
+    titles = {}
+    for group, title in GROUPS.items():
+        if count := counts[group]:
+            titles[group] = f"{count} {title.singular if count == 1 else title.plural}"
+    return titles
+
+
+def split_diff(diff: str) -> Iterator[tuple[str, str]]:
+    """Split a diff into blocks of consecutive lines of one kind, and yield each kind with its text.
+
+    The kinds are `file` (the text is its path), `header`, `hunk`, `added`, `deleted` and `same`.
+    """
+    for kind, lines in groupby(_classify(diff), lambda kind_and_line: kind_and_line[0]):
+        yield kind, "\n".join(line for _, line in lines)
+
+
+def _classify(diff: str) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the text of each line of a diff, without the redundant lines of file headers."""
+    is_header = False
+    for line in diff.removesuffix("\n").split("\n"):  # `splitlines` would let a form feed begin a false header
+        if header := FILE_HEADER.match(line):
+            is_header = True
+            path, old_and_new_path = header.groups()
+            yield "file", path or old_and_new_path
+        elif line.startswith("@@"):
+            is_header = False
+            yield "hunk", line
+        elif not is_header:
+            yield {"+": "added", "-": "deleted"}.get(line[:1], "same"), line
+        elif not line.startswith(("index ", "--- ", "+++ ")):
+            yield "header", line

@@ -1,0 +1,188 @@
+"""Collects what `claudebench review` shows.
+
+Git decides what the series contains, and has the diffs. The server adds decisions, questions and the check output.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from claudebench.work.change import change_id_of
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
+from claudebench.work.merge_queue.target import digest_changes
+from claudebench.work.merge_queue.view import SeriesChange
+from claudebench.work.model import DIFF_BYTES_MAX
+from claudebench.work.programs.budgets import TASKS_MAX
+from claudebench.work.review.items import STATUSES, ReviewItem, read_item
+from claudebench.work.review.repository import NamedChange, find_change, find_task, list_open_records, list_tasks
+from claudebench.worker.job import to_utf8
+
+if TYPE_CHECKING:
+    from claudebench.client.client import Client
+    from claudebench.work.change import ChangeRecord
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.model import CodeChange
+    from claudebench.work.review.repository import ReviewedSeries
+
+FULL_DIFF_BYTES_MAX = 50_000_000
+
+
+class ReviewOverview(msgspec.Struct):
+    """The tasks and changes under review, and the state of the merge queue.
+
+    Args:
+        check: whether the check is known to pass on the landing branch.
+        pauses: the reasons for which workers are paused.
+        usage: the total usage of `tasks`, as `usage.list` returns it.
+    """
+
+    check: Literal["passed", "unchecked"] = "unchecked"
+    pauses: list[str] = []
+    usage: dict[str, Any] | UnsetType = UNSET
+    tasks: list[ReviewItem] = []
+
+
+async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs: bool) -> ReviewOverview:
+    """Return all that is under review. With `with_diffs`, the changes that can be merged have their whole diffs."""
+    items = []
+    for change in _list_changes(client, series):
+        item = _read_local_item(series, change)
+        if not item.group:
+            continue
+        needs_diff = with_diffs and item.is_mergeable
+        if series and change.id in series.unmerged:
+            in_git = series.unmerged[change.id]
+            await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX if needs_diff else DIFF_BYTES_MAX)
+        elif needs_diff:
+            item = _read_local_item(series, find_change(client, series, change.name))
+        if item.change and not needs_diff:
+            item.change.diff = ""
+            item.change.is_diff_cut = False
+        items.append(item)
+    return await _build_overview(client, series, sorted(items, key=lambda item: item.order))
+
+
+async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> ReviewOverview:
+    """Return one task or change with its diff, whether or not it is under review."""
+    change = find_change(client, series, name)
+    item = _read_local_item(series, change)
+    in_git = await _find_commits(series, change.record) if series and change.record else None
+    if series and in_git:
+        await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX)
+    elif series and item.branch:
+        await _load_worktree_branch(series.queue, item)
+    return await _build_overview(client, series, [item])
+
+
+async def mark_shown(series: ReviewedSeries, items: list[ReviewItem]) -> None:
+    """Remember that the items' diffs have been printed, so that a merge of these revisions needs no confirmation."""
+    if os.environ.get("CLAUDEBENCH_TASK"):  # the reader is a worker's agent
+        return
+    complete = {item.change_id for item in items if item.change and not item.change.is_diff_cut}
+    changes = [change for change in series.unmerged.values() if change.id in complete]
+    digests = await digest_changes(series.queue, changes)
+    with suppress(OSError):  # the repository may be read-only
+        for change_id, digest in digests.items():
+            series.shown.put(change_id, digest)
+
+
+def _list_changes(client: Client, series: ReviewedSeries | None) -> list[NamedChange]:
+    """Return the latest tasks and all open changes."""
+    records = list_open_records(client)
+    if series:
+        records = series.correct(records)
+    changes = {}
+    for status in STATUSES:
+        for task in list_tasks(client, status):
+            change_id = change_id_of(task["id"], task["createdAt"])
+            changes[change_id] = NamedChange(change_id, task, records.get(change_id))
+    for record in records.values():
+        if record.id not in changes and record.landed_revision:
+            unlisted_task = find_task(client, record.task_id) if record.task_id else None
+            changes[record.id] = NamedChange(record.id, unlisted_task, record)
+    return list(changes.values())
+
+
+def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> ReviewItem:
+    """Return a change's item, corrected by what only this machine knows."""
+    item = read_item(change.task, change.record)
+    if item.status == "completed" and item.worktree and item.group in {"", "kept"}:
+        item.group = "kept" if os.path.isdir(item.worktree) else ""  # noqa: PTH112 - `Path` raises for a long name
+    if not series or not change.record:
+        return item
+    if series.is_unpushed(change.id):
+        if item.is_mergeable:
+            item.group = "unpushed"
+            item.is_mergeable = False
+        else:
+            item.notes.append(f"your {series.queue.project.target} has it anyway, but that is not pushed")
+    elif item.is_mergeable and _is_elsewhere(series, change.record):
+        item.group = "elsewhere"
+        item.is_mergeable = False
+        item.notes.append("this clone does not have its commits; merge it where it landed")
+    return item
+
+
+def _is_elsewhere(series: ReviewedSeries, record: ChangeRecord) -> bool:
+    if record.id in series.changes:
+        return False
+    return record.series != series.queue.refs.series or any(other.id == record.id for other in series.view.elsewhere)
+
+
+async def _find_commits(series: ReviewedSeries, record: ChangeRecord) -> SeriesChange | None:
+    """Return a change as the series has it, or had it last. Return None if this clone lacks its commits."""
+    if change := series.unmerged.get(record.id) or series.changes.get(record.id):
+        return change
+    commits = await read_commits(series.queue.git, record.commits)
+    return SeriesChange(record, commits) if commits and len(commits) == len(record.commits) else None
+
+
+async def _load_commits(queue: MergeQueue, item: ReviewItem, change: SeriesChange, diff_bytes_max: int) -> None:
+    _replace_content(item, await queue.describe(change, diff_bytes_max))
+    item.commit = change.commits[-1].id
+    item.revision = change.revision
+    if not item.status:
+        author = change.commits[0].author
+        signature = to_utf8(f"{author['GIT_AUTHOR_NAME']} <{author['GIT_AUTHOR_EMAIL']}>")
+        item.notes.append(f"commit {item.commit[:8]} by {signature}")
+
+
+async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
+    """Load the work that has not landed from its branch, if this clone has it."""
+    with suppress(GitError, ValueError):  # ValueError: a branch name with a null byte
+        commit = await queue.git.resolve(f"refs/heads/{item.branch}")
+        # The landing branch may have been rebuilt since the work began.
+        base = await queue.git.run("merge-base", "--fork-point", LOCAL_LANDED_REF, commit)
+        _replace_content(item, await describe_change(queue.git, [(base, commit)], FULL_DIFF_BYTES_MAX))
+
+
+def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
+    """Give an item the files and the diff from git. The stored check, summary and agent are kept."""
+    if stored := item.change:
+        in_git.check = stored.check
+        in_git.summary = stored.summary or in_git.summary
+        in_git.agent = stored.agent
+    item.change = in_git
+
+
+async def _build_overview(client: Client, series: ReviewedSeries | None, items: list[ReviewItem]) -> ReviewOverview:
+    pauses = [pause["reason"] for pause in client.call("problem.list")["pauses"]]
+    overview = ReviewOverview(pauses=pauses, tasks=items)
+    if series and series.view.tips.landed:
+        check = await series.queue.checks.find_pass(series.view.tips.landed)
+        overview.check = "passed" if check and check.state == "passed" else "unchecked"
+    if task_ids := [item.id for item in items if item.status]:
+        usage = client.call("usage.list", by=["task"], tasks=task_ids[:TASKS_MAX])
+        rows = {row["group"]["task"]: row for row in usage["rows"]}
+        overview.usage = usage["total"]
+        for item in items:
+            item.usage = rows.get(item.id, {})
+    return overview

@@ -1,0 +1,190 @@
+"""The repository under review: its series, and which revisions the user has been shown."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized
+from claudebench.machine import project
+from claudebench.work.change import CHANGE_ID_LENGTH, ChangeRecord, ChangeState, change_id_of
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.target import view_from_local_target
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.client import Client
+    from claudebench.work.merge_queue.queue import QueueReporter
+    from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+
+PAGES_MAX = 20  # of a list; a page has at most 1 MiB
+
+
+class ReviewedSeries(NamedTuple):
+    """The series at one moment. `unmerged` has its changes, except those that are merged here but not pushed."""
+
+    queue: MergeQueue
+    view: SeriesView
+    unmerged: dict[str, SeriesChange]
+
+    @property
+    def changes(self) -> dict[str, SeriesChange]:
+        """The changes that stay in the series and those that are about to leave it, by id."""
+        leaving = {removal.change.id: removal.change for removal in self.view.removals}
+        return leaving | self.view.changes
+
+    @property
+    def shown(self) -> LocalNotes[str]:
+        """The digest of each change whose diff review has printed in this clone, by change id."""
+        return LocalNotes(self.queue.refs.state_dir / "shown", str)
+
+    def is_unpushed(self, change_id: str) -> bool:
+        """Return whether the local target has a change, and the remote's target does not."""
+        return change_id in self.view.changes and change_id not in self.unmerged
+
+    def correct(self, stored: dict[str, ChangeRecord]) -> dict[str, ChangeRecord]:
+        """Return the server's records, updated with what git shows and nobody has been able to record yet."""
+        records = dict(stored)
+        removals = [removal for removal in self.view.removals if not removal.is_recorded]
+        departures = [removal.change.outcome(removal.state, removal.reason) for removal in removals]
+        for outcome in [*self.view.findings, *departures]:
+            known = records.get(outcome.id) or self.view.records.get(outcome.id)
+            record = msgspec.structs.replace(known) if known else ChangeRecord(id=outcome.id, title=outcome.title)
+            record.landed_revision = max(record.landed_revision, outcome.revision)
+            record.commits = outcome.commits or record.commits
+            if record.accepts(outcome.revision):
+                record.state = outcome.state
+                record.reason = outcome.reason
+            if outcome.state is ChangeState.LANDED:
+                record.merged_revision = min(record.merged_revision, outcome.revision - 1)
+            elif outcome.state is ChangeState.MERGED:
+                record.merged_revision = outcome.revision
+            else:
+                record.removed_revision = outcome.revision
+            records[record.id] = record
+        return records
+
+
+class NamedChange(NamedTuple):
+    """What an id on the command line stands for. It has a task, a record, or both."""
+
+    id: str
+    task: dict[str, Any] | None
+    record: ChangeRecord | None
+
+    @property
+    def name(self) -> str:
+        """The task's id, or the change's id if it has no task."""
+        return str(self.task["id"]) if self.task else self.id
+
+
+async def open_queue(directory: Path, client: Client, lock_client: AsyncClient, reporter: QueueReporter) -> MergeQueue:
+    """Return the merge queue of a repository. Raise `SettingsError` if `claudebench work` was never set up there."""
+    checkout = await open_checkout(directory)
+    settings = project.load(checkout.main)
+    if not settings:
+        raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
+
+    async def call(method: str, /, **params: Any) -> Any:
+        # Only this client switches to the user's token when the server requires it.
+        return client.call(method, **msgspec.to_builtins(params))
+
+    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, call)
+
+
+async def read_reviewed_series(queue: MergeQueue) -> ReviewedSeries:
+    """Read the series, and record on the server what it has missed. This never waits for a check."""
+    view = await queue.read(strict=False)
+    if view.findings or not all(removal.is_recorded for removal in view.removals):
+        # The remote may be down, or the caller may have no right to write.
+        with suppress(MergeQueuePaused, Unauthorized, GitError, OSError):
+            await queue.reconcile()
+            view = await queue.read(strict=False)
+    try:
+        local_view = await view_from_local_target(queue, view)
+    except Conflict:  # the targets have diverged, which only prevents a merge
+        local_view = await queue.read(strict=False, target=await queue.refs.read_local_target())
+    unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
+    return ReviewedSeries(queue, view, unmerged)
+
+
+def find_change(client: Client, series: ReviewedSeries | None, name: str) -> NamedChange:
+    """Look up a task's id, or the start of a change id or commit id. The record includes the stored diff."""
+    if name.startswith("t-"):
+        task = client.call("task.get", id=name)
+        change_id = change_id_of(task["id"], task["createdAt"])
+    else:
+        task = None
+        change_id = _expand_id(client, series, name)
+    records = {}
+    with suppress(NotFound):
+        records[change_id] = msgspec.convert(client.call("change.get", id=change_id, diff=True), ChangeRecord)
+    if series:
+        records = series.correct(records)
+    record = records.get(change_id)
+    if record and record.task_id and not task:
+        task = find_task(client, record.task_id)
+    if not task and not record:
+        raise _unknown(name)
+    return NamedChange(change_id, task, record)
+
+
+def find_task(client: Client, task_id: str) -> dict[str, Any] | None:
+    """Return a task, or None if it was deleted."""
+    try:
+        return dict(client.call("task.get", id=task_id))
+    except NotFound:
+        return None
+
+
+def list_tasks(client: Client, status: str) -> Iterator[dict[str, Any]]:
+    """Yield the tasks with a status, the latest first."""
+    for page in _read_pages(client, "task.list", status=status, orderBy="updatedAt", limit=500):
+        yield from page["tasks"]
+
+
+def list_open_records(client: Client) -> dict[str, ChangeRecord]:
+    """Return the open changes of all series with their details, by id."""
+    pages = _read_pages(client, "change.list", details=True)
+    return {change["id"]: msgspec.convert(change, ChangeRecord) for page in pages for change in page["changes"]}
+
+
+def _read_pages(client: Client, method: str, **params: Any) -> Iterator[dict[str, Any]]:
+    for _ in range(PAGES_MAX):
+        page = client.call(method, **params)
+        yield page
+        if not page.get("nextCursor"):
+            return
+        params["cursor"] = page["nextCursor"]
+
+
+def _expand_id(client: Client, series: ReviewedSeries | None, prefix: str) -> str:
+    """Return the id of the change whose own id, or one of whose commits, starts with a prefix."""
+    commits = {record.id: record.commits for record in list_open_records(client).values()}
+    if series:
+        commits |= {change.id: [commit.id for commit in change.commits] for change in series.changes.values()}
+    matches = []
+    for change_id, commit_ids in commits.items():
+        if any(candidate.startswith(prefix) for candidate in [change_id, *commit_ids]):
+            matches.append(change_id)
+    if len(matches) > 1:
+        raise Conflict(f"{prefix} matches several changes; type more of the id")
+    if matches:
+        return matches[0]
+    if len(prefix) == CHANGE_ID_LENGTH:  # it may be a merged or dropped change
+        return prefix
+    raise _unknown(prefix)
+
+
+def _unknown(name: str) -> NotFound:
+    return NotFound(f"no change has the id or commit {name}; to list the changes, type: claudebench review")
