@@ -103,6 +103,17 @@ class DestroyedWork(msgspec.Struct, rename="camel"):
     what: str
 
 
+class SetAsideChange(msgspec.Struct, rename="camel", omit_defaults=True):
+    """A change that has left its series, and waits for `change.drop`, `change.reject` or `task.retry`."""
+
+    workspace: str
+    id: str
+    task_id: str
+    title: str
+    state: Literal["set_aside", "probably_merged"]
+    member: str = ""
+
+
 class Problems(msgspec.Struct, rename="camel"):
     """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
 
@@ -116,6 +127,7 @@ class Problems(msgspec.Struct, rename="camel"):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
+    changes: list[SetAsideChange] = []
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +138,8 @@ class ProblemStore:
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
-        tasks, circuits, groups, pauses, asking, lost = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        tasks, circuits, groups, pauses, asking, lost, changes = reply
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],
             circuits=[
@@ -141,6 +154,7 @@ class ProblemStore:
             ],
             loss="",
             destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
+            changes=[SetAsideChange(workspace, *(field.decode() for field in change)) for change in changes],
         )
 
 
@@ -192,6 +206,7 @@ async def list_(
         # The text can name any workspace, so a caller that is limited to some does not get it.
         loss="" if context.identity.workspaces else health.health_checks["loss"](),
         destroyed=sorted(destroyed, key=lambda work: work.age_ms),
+        changes=[change for report in reports for change in report.changes],
     )
 
 
@@ -223,6 +238,7 @@ EXAMPLES = {
                     "asking": [],
                     "loss": "",
                     "destroyed": [],
+                    "changes": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

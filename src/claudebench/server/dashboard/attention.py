@@ -113,6 +113,9 @@ class Attention:
         for task in self.problems.asking:
             id_ = f"asking-{task.workspace}-{task.id}-{task.epoch}"
             yield AttentionItem(task.workspace, id_, f"{task.id} waits for your answer: {task.text}")
+        for change in self.problems.changes:
+            text = f"{change.task_id or change.id} is {change.state.replace('_', ' ')}: {change.title}"
+            yield AttentionItem(change.workspace, f"change-{change.workspace}-{change.id}", text)
         for agent in self.asking_agents:
             workspace = agent.session.workspace
             name = agent.session.instance_id
@@ -157,6 +160,7 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
+    problems.changes = [change for change in problems.changes if change.member == member]
     if not page.identity.may_change(member=""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []

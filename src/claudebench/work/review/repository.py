@@ -121,7 +121,9 @@ async def read_reviewed_series(queue: MergeQueue) -> ReviewedSeries:
 def find_change(client: Client, series: ReviewedSeries | None, name: str) -> NamedChange:
     """Look up a task's id, or the start of a change id or commit id. The record includes the stored diff."""
     if name.startswith("t-"):
-        task = client.call("task.get", id=name)
+        task = find_task(client, name)
+        if not task:
+            raise NotFound(f"there is no task {name}; to list the changes, type: claudebench review")
         change_id = change_id_of(task["id"], task["createdAt"])
     else:
         task = None

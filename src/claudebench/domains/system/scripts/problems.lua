@@ -1,10 +1,11 @@
 -- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
--- uses  circuit task
--- KEYS  task ls circuits groups letters alive inst asking destroyed
+-- uses  circuit task changes
+-- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions, losses}. A task is {n, text, agent, error, attempts,
+-- Returns {tasks, circuits, groups, pauses, questions, losses, changes}.
+-- A change is {id, task id, title, state, member}. A task is {n, text, agent, error, attempts,
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
 -- in ms, JSON}. Tasks and losses that are older than FAILED_MS are left out. A question is {n, epoch, member, text,
@@ -64,4 +65,12 @@ for _, entry in ipairs(redis.call('ZREVRANGE', k_destroyed, 0, limit - 1)) do
   local at_ms, loss = string.match(entry, '^(%d+) (.*)$')
   if now_ms - at_ms < FAILED_MS then losses[#losses + 1] = {math.max(now_ms - at_ms, 0), loss} end
 end
-return {tasks, circuits, groups, pauses, questions, losses}
+
+local changes = {}
+for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
+  local c = load_change(id)
+  local t = c.n and load_task(c.n)
+  local is_retried = t and not finished(t)
+  if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.title, c.state, c.member or ''} end
+end
+return {tasks, circuits, groups, pauses, questions, losses, changes}
