@@ -9,7 +9,7 @@ import pytest
 from playwright.async_api import expect
 from tests.browser.conftest import open_page
 from tests.browser.test_attacks import FOUND, MARKUP
-from tests.support.sample_changes import add_landed, sample_change
+from tests.support.sample_changes import add_landed, record_outcome, sample_change
 
 if TYPE_CHECKING:
     from playwright.async_api import Browser
@@ -33,7 +33,7 @@ async def test_work_appears_when_it_lands_and_leaves_when_it_is_merged(browser: 
         await expect(page.locator(".output").first).to_be_visible()
         await expect(page.locator(".output").last).to_be_hidden()
         await page.mouse.move(0, 0)
-        await client.call("task.update", id="t-1", updates={"metadata": {"merged": commit}})
+        await record_outcome(client, "t-1", "merged", mergedInto=commit)
         await expect(page.locator(".change h3")).to_contain_text(["Second"])
         await expect(page.locator(".change")).to_have_count(1)
 
@@ -48,7 +48,7 @@ async def test_nothing_in_a_change_is_markup_or_hidden(browser: Browser, backlog
         check={"state": "failed", "command": text, "output": text},
         warnings=[text],
         summary=text,
-        agent=text,
+        agent=text[:100],
     )
     await add_landed(await backlog.connect(workspace), text, change)
     async with open_page(browser, backlog, None) as page:

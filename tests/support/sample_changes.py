@@ -5,12 +5,14 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
+from claudebench.work.change import change_id_of
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
 WORKER = "worker-1"
+SERIES = "clone/0123456789abcdef"
 PASSED = {"state": "passed", "command": "pytest -q", "seconds": 4.2, "output": "." * 48 + "\n48 passed in 3.91s"}
 FAILED = {
     "state": "failed",
@@ -54,7 +56,7 @@ diff --git a/src/slug.py b/src/slug.py
 
 
 def sample_change(**fields: Any) -> dict[str, Any]:
-    """Return a value for `metadata.change`."""
+    """Return the details of a change."""
     files = [
         {"path": "src/slug.py", "added": 5, "deleted": 0},
         {"path": "tests/test_slug.py", "added": 3, "deleted": 2},
@@ -71,17 +73,34 @@ async def begin_task(client: RawClient, text: str, **metadata: Any) -> dict[str,
     return {"id": task["id"], "instanceId": WORKER, "epoch": task["epoch"]}
 
 
+async def record_outcome(client: RawClient, id_: str, state: str, **fields: Any) -> None:
+    """Record what a rebuild has done to a task's change, or to the change with this id."""
+    if id_.startswith("t-"):
+        fields["taskId"] = id_
+        id_ = change_id_of(id_, (await client.call("task.get", id=id_))["createdAt"])
+    term = (await client.call("change.begin_rebuild", series=SERIES))["term"]
+    outcome = {"id": id_, "state": state, "revision": 1, **fields}
+    await client.call("change.record", series=SERIES, term=term, outcomes=[outcome])
+
+
+async def report_change(client: RawClient, held: dict[str, Any], state: str, **fields: Any) -> None:
+    """Record the progress of a task's first revision, as its holder does."""
+    holder = {"taskId": held["id"], "epoch": held["epoch"]}
+    await client.call("change.update", **holder, series=SERIES, state=state, revision=1, **fields)
+
+
 async def add_landed(client: RawClient, text: str, change: Any) -> str:
     """Add a task that has landed, and return its commit."""
     commit = sha256(text.encode()).hexdigest()[:40]
-    held = await begin_task(client, text, change=change)
+    held = await begin_task(client, text)
+    await record_outcome(client, held["id"], "landed", commits=[commit], details=change)
     await client.call("task.complete", **held, result={"commit": commit, "branch": LANDED, "check": "passed"})
     return commit
 
 
 async def pause_worker(client: RawClient) -> None:
     """Report that the queue is paused."""
-    await client.call("instance.set_pause", instanceId=WORKER, reason="main conflicts with claudebench/landed")
+    await client.call("instance.set_pause", instanceId=WORKER, reason="the check fails on main")
 
 
 async def add_backlog(client: RawClient) -> None:
@@ -96,7 +115,8 @@ async def add_backlog(client: RawClient) -> None:
     held = await begin_task(client, "Transliterate German umlauts")
     await client.call("task.ask", **held, question='Should "ä" become "ae" by default, or as an option?')
     kept = {"path": "/home/ada/slug.worktrees/t-4", "branch": "claudebench/t-4"}
-    held = await begin_task(client, "Cut slugs at a word", change=sample_change(check=FAILED), worktree=kept)
+    held = await begin_task(client, "Cut slugs at a word", worktree=kept)
+    await report_change(client, held, "check_failed", details=sample_change(check=FAILED))
     await client.call("task.fail", **held, error={"message": "the check still fails after 3 rounds"})
     held = await begin_task(client, "Make slugify reversible")
     await client.call("task.ask", **held, question="This cannot be done: a slug has lost its case.", kind="no change")

@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.support.pages import read_page
-from tests.support.sample_changes import add_backlog, add_landed, begin_task, pause_worker, sample_change
+from tests.support.sample_changes import add_backlog, add_landed, begin_task, pause_worker, record_outcome, report_change, sample_change, PASSED
 
 from claudebench.work.model import LANDED
 from claudebench.work.review.items import read_item, split_diff
@@ -36,6 +36,11 @@ class Reviewer:
     async def review(self, query: str = "") -> str:
         """Return the HTML of the page Review."""
         return await read_page(self.browser, f"/w/{self.workspace}/review{query}")
+
+    async def list_needs(self) -> set[str]:
+        """Return the changes under Needs you."""
+        html = await read_page(self.browser, f"/w/{self.workspace}/")
+        return set(re.findall(r"review drop ([\w-]+)", html))
 
     async def task(self, id_: str) -> str:
         """Return the text of the page of a task."""
@@ -65,7 +70,7 @@ async def test_the_page_groups_the_tasks_and_shows_what_a_decision_needs(reviewe
     assert "2 landed on claudebench/landed · 1 asks you · 1 still fails · 1 changed nothing · 1 blocked" in text
     assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
     parts = (
-        "main conflicts", "claudebench review merge", "1 test is deleted", "Added is_slug", "48 passed", "+def is_slug",
+        "fails on main", "claudebench review merge", "1 test is deleted", "Added is_slug", "48 passed", "+def is_slug",
         "claudebench review reject t-1", "by default, or as an option?", "claudebench task answer t-3",
         "still fails after 3 rounds", "1 failed, 48 passed", "slug.worktrees/t-4", "Waits for t-4", "unchecked",
         "Fixed two broken links",
@@ -77,15 +82,60 @@ async def test_only_the_merged_commit_leaves_the_page(reviewer: Reviewer) -> Non
     """A task that lands again after it was merged and rejected waits for review again."""
     client = reviewer.client
     commit = await add_landed(client, "Add is_slug", sample_change())
-    await client.call("task.update", id="t-1", updates={"metadata": {"merged": commit}})
+    await record_outcome(client, "t-1", "merged", mergedInto=commit)
     assert "Nothing waits for review" in await reviewer.review()
     assert f"{commit[:8]} is merged" in await reviewer.task("t-1")
 
     await client.call("task.retry", id="t-1")
-    await client.call("task.claim", instanceId="worker-1")
-    await client.call("task.complete", id="t-1", instanceId="worker-1", result={"commit": "b" * 40, "branch": LANDED})
+    await record_outcome(client, "t-1", "landed", revision=2)
 
     assert CARD.findall(await reviewer.review()) == ["t-1"]
+    assert "revision 2" in await reviewer.task("t-1")
+
+
+async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Reviewer) -> None:
+    """It is under Needs you until it is settled. An evicted change needs only its agent."""
+    for number, state in enumerate(["probably_merged", "set_aside", "evicted"], 1):
+        await add_landed(reviewer.client, f"Task {number}", sample_change())
+        await record_outcome(reviewer.client, f"t-{number}", state, reason="has a conflict in a")
+    await record_outcome(reviewer.client, "a" * 12, "set_aside", title="By hand")
+
+    text = text_of(await reviewer.review())
+    assert "1 probably merged · 2 set aside · 1 evicted" in text
+    for part in ("saved on claudebench/t-1-", "task retry t-2", "It has a conflict in a", "review drop aaaaaaaaaaaa"):
+        assert part in text
+    assert await reviewer.list_needs() == {"t-1", "t-2", "a" * 12}
+
+    await record_outcome(reviewer.client, "t-1", "merged", mergedInto="b" * 40)
+    await reviewer.client.call("task.retry", id="t-2")
+    assert await reviewer.list_needs() == {"a" * 12}
+
+
+async def test_a_batch_and_a_second_try_are_shown(reviewer: Reviewer) -> None:
+    """Both pages name the other tasks of the batch, and have the first try's output."""
+    check = PASSED | {"batch": ["t-1", "t-2", "t-3"], "flakyOutput": "port in use"}
+    await add_landed(reviewer.client, "Add is_slug", sample_change(check=check))
+
+    for text in (text_of(await reviewer.review()), await reviewer.task("t-1")):
+        for part in ("Checked together with t-2 and t-3", "passed at the second try", "port in use"):
+            assert part in text
+
+
+async def test_the_queued_change_of_a_cancelled_task_is_not_listed(reviewer: Reviewer) -> None:
+    """The record outlasts its worker, and means nothing then."""
+    await report_change(reviewer.client, await begin_task(reviewer.client, "Add a"), "queued")
+    await reviewer.client.call("task.cancel", id="t-1")
+
+    assert "Nothing waits for review" in await reviewer.review()
+
+
+async def test_a_task_of_an_earlier_version_keeps_its_diff(reviewer: Reviewer) -> None:
+    """Its page shows `metadata.change`, and it does not return to review."""
+    held = await begin_task(reviewer.client, "Add is_slug", change=sample_change(), merged="b" * 40)
+    await reviewer.client.call("task.complete", **held, result={"commit": "b" * 40, "branch": LANDED})
+
+    assert "+def is_slug" in await reviewer.task("t-1")
+    assert "Nothing waits for review" in await reviewer.review()
 
 
 async def test_the_page_of_a_task_begins_with_its_change(reviewer: Reviewer) -> None:
@@ -111,7 +161,7 @@ async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
         {"fileCount": -1},
     ]
     for number, change in enumerate(changes):
-        await add_landed(reviewer.client, f"Task {number}", change)
+        await reviewer.client.call("task.fail", **await begin_task(reviewer.client, f"Task {number}", change=change))
     held = await begin_task(reviewer.client, "Odd", worktree=[1], merged={}, change={"added": 10**30, "fileCount": 1})
     await reviewer.client.call("task.fail", **held, error=[{}])
 

@@ -1,32 +1,26 @@
-"""`claudebench review`, with a real server and a real repository."""
+"""`claudebench review`, with a real server, repository and worker. A task's text is the script of its agent."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
+import pty
+import sys
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-import msgspec
 import pytest
 import pytest_asyncio
-from claudebench.work.merge_queue.branch import MergeQueue
 from tests.integration.command_line import CommandResult, run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
-from tests.support.sample_changes import (
-    FAILED,
-    WORKER,
-    add_backlog,
-    add_landed,
-    begin_task,
-    pause_worker,
-    sample_change,
-)
+from tests.support.sample_changes import PASSED, add_backlog, add_landed, begin_task, pause_worker, sample_change
 
-from claudebench.machine import project
-from claudebench.work.model import DIFF_BYTES_MAX, LANDED, Snapshot
-from claudebench.work.worktrees.checkout import open_checkout
-from claudebench.work.worktrees.worktrees import Worktrees
+from claudebench.cli.output.errors import CONFLICT
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.refs import queue_up
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -36,201 +30,327 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 CHECK = "if [ -e needs-a ] && [ ! -e a ]; then echo a is missing; exit 1; fi; echo all is well | tr a-z A-Z"
+NOTHING = "Nothing waits for review.\n"
 
 
+@dataclass
 class Morning:
-    """A repository in which work has landed, and its owner."""
+    """A repository in which work lands, and the environment of its owner's commands."""
 
-    def __init__(self, top: Path, branch: MergeQueue, client: RawClient, variables: dict[str, str]) -> None:
-        """Keep the environment variables of the owner's commands."""
-        self.top = top
-        self.branch = branch
-        self.client = client
-        self.variables = variables
-        self.scratch = top.with_name("scratch")
-        git(top, "worktree", "add", "--quiet", "--detach", str(self.scratch))
+    top: Path
+    client: RawClient
+    variables: dict[str, str]
 
-    async def land(self, text: str, files: dict[str, str | None], summary: str = "", **fields: Any) -> None:
-        """Create a task, land its change and complete it, as a worker does."""
-        await self.client.call("task.create", text=text, **fields)
-        await self.work(files, summary)
+    @property
+    def state_dir(self) -> Path:
+        """The merge queue's folder."""
+        return self.top / ".git" / "claudebench-landing"
 
-    async def work(self, files: dict[str, str | None], summary: str = "") -> None:
-        """Do the next task."""
-        task = (await self.client.call("task.claim", instanceId=WORKER))["task"]
-        git(self.scratch, "checkout", "--quiet", tip := await self.branch.tip())
-        change = (await self.branch.land(task, Snapshot(tip, commit_files(self.scratch, files)), summary)).change
-        metadata = {"change": msgspec.to_builtins(change)}
-        await self.client.call("task.update", id=task["id"], updates={"metadata": metadata})
-        result = {"commit": change.commit, "branch": LANDED, "check": change.check.state}
-        await self.client.call("task.complete", id=task["id"], instanceId=WORKER, result=result)
+    async def work(self, *scripts: str, options: tuple[str, ...] = ()) -> None:
+        """Create a task for each script, and run a worker until no task is ready."""
+        for script in scripts:
+            await self.client.call("task.create", text=script)
+        agent = ("sh", str(self.top.with_name("agent.sh")), "{text}")
+        arguments = ("work", "--check", CHECK, "--until-empty", *options, "--", *agent)
+        result = await run_command(self.top, *arguments, environment=self.variables)
+        assert "Traceback" not in result.err, result.err
 
-    async def review(self, *words: str, code: int = 0) -> CommandResult:
+    async def review(self, *words: str, code: int = 0, **variables: str) -> CommandResult:
         """Run `claudebench review`, which must end with this exit code."""
-        result = await run_command(self.top, "review", *words, environment=self.variables)
-        assert result.code == code, result
+        result = await run_command(self.top, "review", *words, environment=self.variables | variables)
+        assert result.code == code, result.out + result.err
         return result
 
-    async def get(self, id_: str) -> Any:
-        """Return a task."""
-        return await self.client.call("task.get", id=id_)
+    async def groups(self) -> dict[str, str]:
+        """Return the group of each item that review lists."""
+        return {item["id"]: item["group"] for item in json.loads((await self.review("--json")).out)["tasks"]}
+
+    async def status(self, id_: str) -> Any:
+        """Return a task's status."""
+        return (await self.client.call("task.get", id=id_))["status"]
+
+    def files(self, branch: str) -> list[str]:
+        """Return the files that tasks have added to a branch."""
+        return [name for name in git(self.top, "ls-tree", "--name-only", branch).split() if name != "tests"]
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def morning(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Morning]:
-    """A repository with a check, and a new workspace."""
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+async def morning(shared: Server, tmp_path: Path) -> AsyncIterator[Morning]:
+    """A repository and a new workspace."""
     top = scratch_repository(tmp_path / "shop", {"tests/test_a.py": "def test_a(): ...\n"})
+    write_files(tmp_path, {"agent.sh": """eval "$(printf '%s\\n' "$1" | head -n 1)"\n"""})
     workspace = uuid4().hex
-    project.remember(top, chosen := project.Project(target="main", check=CHECK))
     variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": workspace}
-    variables["XDG_CONFIG_HOME"] = os.environ["XDG_CONFIG_HOME"]
+    variables["XDG_CONFIG_HOME"] = str(tmp_path / "config")
     async with shared.client(workspace=workspace) as client:
-        await client.call("system.register", instanceId=WORKER, roles=[], deadAfterMs=3_600_000)
-        yield Morning(top, MergeQueue(Worktrees(await open_checkout(top), chosen)), client, variables)
+        yield Morning(top, client, variables)
 
 
 async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
     """Three commands show the warnings, the whole diffs without control characters, and bring the work to main."""
-    await morning.land("Add a", {"a": "x\n" * DIFF_BYTES_MAX + "the end\x1b[2J\n"}, "Added\x1b]0;x\x07 a.")
-    await morning.land("Tidy up", {"tests/test_a.py": None})
+    await morning.work(rf"yes | head -n {DIFF_BYTES_MAX} > a; printf 'the end\033[2J\n' >> a", "rm tests/test_a.py")
 
     summary = (await morning.review()).out
     assert summary.startswith("2 landed on claudebench/landed, check passes\nt-1    landed")
-    assert "Tidy up  1 file +0 -1\n       ! 1 test is deleted from tests/test_a.py." in summary
-    assert "claudebench review merge" in summary
+    assert "1 file +0 -1\n       ! 1 test is deleted from tests/test_a.py." in summary
     everything = (await morning.review("--diff")).out
-    parts = ["Added\\x1b", "ALL IS WELL", "+the end\\x1b[2J", "-def test_a()"]
+    parts = ["ALL IS WELL", "+the end\\x1b[2J", "-def test_a()"]
     assert sorted(parts, key=everything.index) == parts
     assert "\x1b" not in everything
 
-    assert (await morning.review("merge")).out == "main now has the work of 2 more tasks\n"
+    assert (await morning.review("merge")).out.endswith(" · main has 2 more commits\n")
     assert not (morning.top / "tests").exists()
-    assert (await morning.get("t-2"))["metadata"]["merged"] == git(morning.top, "rev-parse", "main")
-    assert (await morning.review()).out == "Nothing waits for review.\n"
-    assert "t-2    merged" in (await morning.review("t-2")).out
+    assert (await morning.review()).out == NOTHING
+    assert "t-2    merged" in (await morning.review("2")).out
 
 
-async def test_git_decides_what_has_landed(morning: Morning) -> None:
-    """A task that the server has forgotten is shown, and one whose commit git lacks is neither landed nor merged."""
-    await morning.land("Add a", {"a": "1\n"}, "It is there now.")
-    await morning.client.call("task.delete", id="t-1")
-    await add_landed(morning.client, "Only claims to have landed", sample_change())
+async def test_any_change_can_be_rejected(morning: Morning) -> None:
+    """Later entries in the changelog prevent neither the rejection nor a merge of the rest."""
+    commit_files(morning.top, {"CHANGELOG.md": "## Unreleased\n\n"})
+    await morning.work(*(f"echo x >> {name}; echo '* add {name}' >> CHANGELOG.md" for name in "abc"))
+    await morning.review("--diff")
+    change = await morning.client.call("change.get", id="t-1")
+    conversations = LocalNotes(morning.state_dir / "conversations", RoundState)
+    conversations.put(change["id"], RoundState(agent="claude", conversation="c-1"))
 
-    found = json.loads((await morning.review("--json")).out)["tasks"]
-    assert [(each["id"], each["group"]) for each in found] == [("t-1", "landed"), ("t-2", "missing")]
-    assert found[0]["change"]["summary"] == "It is there now."
-    assert "has no commit" in (await morning.review("reject", "t-2", "no", code=4)).err
-    assert (await morning.get("t-2"))["status"] == "completed"
-    assert json.loads((await morning.review("reject", "t-1", "no", "--json")).out)["retried"] is False
-    assert await morning.branch.pending() == []
+    async with queue_up(morning.state_dir / "queue"):  # as during a check
+        printed = (await morning.review("reject", "t-1", "Call it vat")).out
 
-
-async def test_a_tip_that_no_check_has_seen_is_unchecked(morning: Morning) -> None:
-    """A commit that somebody puts on the landing branch is not covered by the check of the one before."""
-    await morning.land("Add a", {"a": "1\n"})
-    git(morning.scratch, "checkout", "--quiet", LANDED)
-    commit_files(morning.scratch, {"b": "1\n"})
-
-    assert (await morning.review()).out.startswith("1 landed on claudebench/landed, unchecked\n")
+    assert "claude, in the same conversation\nNo worker is alive. To continue, type: claudebench work" in printed
+    assert await morning.groups() == {"t-1": "rejected", "t-2": "landed", "t-3": "landed"}
+    assert "t-1 was rejected" in (await morning.review("merge", "t-1", "--yes", code=CONFLICT)).err
+    assert "t-1 would be left out" in (await morning.review("merge", code=CONFLICT)).err
+    await morning.review("merge", "t-2", "t-3")
+    assert morning.files("main") == ["CHANGELOG.md", "b", "c"]
 
 
-async def test_the_whole_diff_of_a_failed_task_comes_from_its_branch(morning: Morning) -> None:
-    """The server has only the start of a large diff, and what has landed meanwhile is no part of it."""
-    git(morning.scratch, "checkout", "--quiet", "-b", "claudebench/t-1")
-    commit_files(morning.scratch, {"big": "x\n" * DIFF_BYTES_MAX + "the end\n"})
-    kept = {"path": str(morning.scratch), "branch": "claudebench/t-1"}
-    held = await begin_task(morning.client, "Add big", change=sample_change(check=FAILED), worktree=kept)
-    await morning.client.call("task.fail", **held)
-    await morning.land("Add a", {"a": "landed meanwhile\n"})
+async def test_a_merge_asks_about_a_revision_that_was_not_shown(morning: Morning) -> None:
+    """An earlier revision's diff, the summary, and a diff that an agent has read do not count."""
+    await morning.work("echo x >> a")
+    await morning.review("--diff")
+    await morning.review("reject", "t-1", "Twice")
+    await morning.work()
+    assert "revision 2" in (await morning.review()).out
+    await morning.review("--diff", CLAUDEBENCH_TASK="t-9")
 
-    printed = (await morning.review("1")).out
+    assert "has not shown revision 2 of t-1" in (await morning.review("merge", code=CONFLICT)).err
+    assert morning.files("main") == []
+    await morning.review("t-1", "--json")
+    assert json.loads((await morning.review("merge", "--json")).out)["merged"] == ["t-1"]
 
-    assert printed.endswith("+the end\n")
-    assert "1 failed, 48 passed" in printed
-    assert "meanwhile" not in printed
+
+async def test_a_terminal_gets_the_question(morning: Morning) -> None:
+    """The default answer merges nothing, and `y` merges."""
+    await morning.work("touch a")
+    for answer, files in [(b"\n", []), (b"y\n", ["a"])]:
+        controller, terminal = pty.openpty()
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "claudebench", "review", "merge",
+            cwd=morning.top, env=os.environ | morning.variables, stdin=terminal, stdout=terminal, stderr=terminal,
+        )  # fmt: skip
+        os.write(controller, answer)
+        await process.wait()
+        printed = os.read(controller, 10_000).decode()
+        os.close(terminal)
+        os.close(controller)
+
+        assert "Merge t-1 into main? [y/N]" in printed
+        assert morning.files("main") == files
 
 
-async def test_a_merge_by_hand_is_noticed(morning: Morning) -> None:
-    """Work in the way refuses our merge. After the user's own squash merge, `review` marks the task."""
-    await morning.land("Add a", {"a": "1\n"})
-    write_files(morning.top, {"a": "mine\n"})
-    assert "in the way: a." in (await morning.review("merge", code=5)).err
-    write_files(morning.top, {"a": None})
+async def test_dropped_work_never_reaches_the_history(morning: Morning) -> None:
+    """It stays on its branch, which review names."""
+    await morning.work("touch a", "echo canary > .env", "touch b")
+
+    branch = json.loads((await morning.review("drop", "t-2", "--json")).out)["branch"]
+    await morning.review("merge", "--yes")
+
+    assert morning.files("main") == ["a", "b"]
+    assert "canary" not in git(morning.top, "log", "--patch", "main")
+    assert ".env" in morning.files(branch)
+    assert f"saved on {branch}" in (await morning.review("t-2")).out
+    assert (await morning.review()).out == NOTHING
+
+
+async def test_a_drop_asks_before_it_affects_other_work(morning: Morning) -> None:
+    """It names the change that would be evicted, and the task that depends on it."""
+    await morning.work("echo 1 > a")
+    await morning.work("echo 2 > a")
+    await morning.client.call("task.create", text="touch b", dependsOn=["t-1"])
+
+    warning = (await morning.review("drop", "t-1", code=CONFLICT)).err
+    assert "t-2 has a conflict in a, and would go back to the queue\nt-3 depends on it" in warning
+    assert await morning.status("t-1") == "completed"
+
+    await morning.review("drop", "t-1", "--yes")
+    assert await morning.groups() == {"t-2": "evicted", "t-3": "question"}
+    assert "it has a conflict in a" in (await morning.review()).out
+
+
+async def test_a_drop_holds_if_the_rebuild_pauses(morning: Morning) -> None:
+    """The decision is recorded first, and the same command finishes the rest."""
+    await morning.work("touch a")
+    git(morning.top, "switch", "--quiet", LANDED)
+
+    assert "The drop is recorded and holds" in (await morning.review("drop", "t-1")).out
+    git(morning.top, "switch", "--quiet", "main")
+    assert "nothing to merge" in (await morning.review("merge", "--yes")).out
+    await morning.review("drop", "t-1")
+    assert morning.files(LANDED) == []
+
+
+async def test_a_partial_merge_that_fails_changes_nothing(morning: Morning) -> None:
+    """No branch moves and no task is reopened. The error has the check output."""
+    await morning.work("touch a")
+    await morning.work("touch needs-a")
+    branches = git(morning.top, "for-each-ref", "refs/heads")
+
+    assert "a is missing" in (await morning.review("merge", "t-2", "--yes", code=CONFLICT)).err
+
+    assert git(morning.top, "for-each-ref", "refs/heads") == branches
+    assert await morning.groups() == {"t-1": "landed", "t-2": "landed"}
+
+
+async def test_each_unusable_id_has_its_own_error(morning: Morning) -> None:
+    """An id can be repeated, merged, not landed, unknown or malformed."""
+    await morning.work("touch a")
+    await morning.client.call("task.create", text="touch b")
+    assert "t-1 is named twice" in (await morning.review("merge", "t-1", "1", code=2)).err
+    await morning.review("merge", "--yes")
+
+    for words, code, error in [
+        ("merge t-1", CONFLICT, "t-1 is already merged"),
+        ("drop t-1", CONFLICT, "t-1 is already merged"),
+        ("merge t-2", CONFLICT, "t-2 has not landed yet"),
+        ("merge t-3", 4, "t-3"),
+        ("drop abcdef0", 4, "no change has the id or commit abcdef0"),
+        ("merge all", 2, "such as t-7"),
+    ]:
+        assert error in (await morning.review(*words.split(), code=code)).err
+
+
+async def test_a_commit_without_a_task_is_shown_as_such(morning: Morning) -> None:
+    """An agent that moves the landing branch itself gets nothing past review."""
+    commit = "git add unreviewed; git commit -qm Sidestep --author 'Eve <eve@example.com>'"
+    await morning.work(f"echo canary > unreviewed; {commit}; git update-ref refs/heads/{LANDED} HEAD; touch a")
+    commit_id = git(morning.top, "rev-parse", f"{LANDED}^")[:8]
+
+    assert "which belongs to no task: Sidestep" in (await morning.review("merge", code=CONFLICT)).err
+    assert f"it belongs to no task\n       commit {commit_id} by Eve" in (await morning.review()).out
+    assert "+canary" in (await morning.review("--diff")).out
+    await morning.review("drop", commit_id)
+    assert morning.files(LANDED) == ["a"]
+
+
+async def test_each_step_of_a_change_has_an_event(morning: Morning) -> None:
+    """A subscriber can select a failed check, a landing and a merge by their types."""
+    await morning.work("if [ -e needs-a ]; then touch a; else touch needs-a; fi")
+    await morning.review("merge", "--yes")
+
+    events = (await morning.client.call("event.list", limit=200))["events"]
+    assert {event["type"] for event in events} >= {"change.check_failed", "change.landed", "change.merged"}
+
+
+async def test_a_merge_by_hand_is_noticed_even_during_a_check(morning: Morning) -> None:
+    """Review shows it at once, and records it when the queue is free."""
+    await morning.work("echo 1 > a")
     git(morning.top, "merge", "--squash", LANDED)
     git(morning.top, "commit", "--message", "all of it")
 
-    assert (await morning.review()).out == "Nothing waits for review.\n"
-    task = await morning.get("t-1")
-    assert task["metadata"]["merged"] == task["result"]["commit"]
+    async with queue_up(morning.state_dir / "queue"):
+        assert (await morning.review()).out == NOTHING
+    await morning.review()
+    assert (await morning.client.call("change.get", id="t-1"))["state"] == "merged"
 
 
-async def test_a_rejected_task_returns_with_the_reason_and_can_land_again(morning: Morning) -> None:
-    """The tasks that depend on it are named, and a merged task is under review again after its next landing."""
-    await morning.land("Add a", {"a": "1\n"})
-    await morning.land("Add b", {"b": "1\n"}, dependsOn=["t-1"])
-    await morning.client.call("task.create", text="Add c", dependsOn=["t-2"], priority=0)
-    await morning.review("merge")
+async def test_a_drop_only_closes_a_probably_merged_change(morning: Morning) -> None:
+    """After a squash with an edit, the change needs the user, and its task stays completed."""
+    await morning.work("seq -f 'this is line %g' 40 > a")
+    edited = git(morning.top, "show", f"{LANDED}:a").replace("this is line 20", "something else entirely")
+    commit_files(morning.top, {"a": f"{edited}\n"})
 
-    printed = (await morning.review("reject", "t-1", "Use 2")).out
-    assert printed.endswith("review merge\nt-2 depends on it (completed): Add b\nt-3 depends on it (pending): Add c\n")
-    task = await morning.get("t-1")
-    assert (task["status"], task["comments"][-1]["text"].endswith(": Use 2")) == ("pending", True)
-    assert git(morning.top, "ls-tree", "--name-only", LANDED).split() == ["b", "tests"]
-
-    await morning.work({"a": "2\n"})
-    assert (await morning.review()).out.startswith("1 landed")
+    assert await morning.groups() == {"t-1": "probably merged"}
+    assert "t-1 is closed" in (await morning.review("drop", "t-1")).out
+    assert (await morning.groups(), await morning.status("t-1")) == ({}, "completed")
 
 
-async def test_the_revert_of_a_merged_task_waits_for_the_merge(morning: Morning) -> None:
-    """Review names it until the merge, which reports it. A task that was rejected before its merge is not named."""
-    await morning.land("Add a", {"a": "1\n"})
-    await morning.review("merge")
-    await morning.land("Add b", {"b": "1\n"})
-    await morning.review("reject", "t-1", "no")
-    await morning.review("reject", "t-2", "no")
-
-    waits = "the revert of t-1 has landed, and is not yet in your branch\n"
-    commands = "\nNext:\n  claudebench task list\n  claudebench review merge\n"
-    assert (await morning.review()).out == f"2 not finished\n{waits}{commands}"
-    assert (await morning.review("--diff")).out == waits
-    assert (await morning.review("merge")).out == "main now has the revert of t-1\n"
-    assert "revert" not in (await morning.review()).out
-
-
-async def test_a_running_task_does_not_look_abandoned(morning: Morning) -> None:
-    """Its row states that it is in progress."""
-    await begin_task(morning.client, "Add a", worktree={"path": str(morning.scratch), "branch": "claudebench/t-1"})
-
-    assert (await morning.review()).out.endswith(f"Add a\n       in progress in {morning.scratch}\n")
-
-
-async def test_a_repeated_rejection_finishes_the_first(morning: Morning) -> None:
-    """After a kill between the steps, nothing is reverted or commented twice."""
-    await morning.land("Add a", {"a": "1\n"})
-    await morning.branch.revert(await morning.get("t-1"), "Use 2")
-    comment = "The change was rejected in review, and is reverted: Use 2"
-    await morning.client.call("task.comment", id="t-1", text=comment)
+async def test_unwanted_work_on_the_target_is_reported(morning: Morning) -> None:
+    """This holds for rejected and for dropped work. A second drop closes the report."""
+    await morning.work("touch a", "touch b")
     tip = git(morning.top, "rev-parse", LANDED)
+    await morning.review("reject", "t-1", "no")
+    await morning.review("drop", "t-2")
+    git(morning.top, "merge", "--ff-only", tip)
 
-    await morning.review("reject", "t-1", "Use 2")
+    summary = (await morning.review()).out
+    assert "the target branch has the rejected revision" in summary
+    assert "you dropped it, but the target branch has it" in summary
+    await morning.review("drop", "t-2")
+    assert await morning.groups() == {"t-1": "rejected"}
 
-    task = await morning.get("t-1")
-    assert (task["status"], len(task["comments"]), git(morning.top, "rev-parse", LANDED)) == ("pending", 1, tip)
+
+async def test_a_merge_is_listed_until_it_is_pushed(morning: Morning, tmp_path: Path) -> None:
+    """Review also works while the remote is down."""
+    remote = str(tmp_path / "remote.git")
+    git(tmp_path, "clone", "--quiet", "--bare", str(morning.top), remote)
+    git(morning.top, "remote", "add", "origin", remote)
+    await morning.work("touch a", "touch b", options=("--remote", "origin"))
+    assert "main is not pushed to origin yet" in (await morning.review("merge", "t-2", "--yes")).out
+
+    git(morning.top, "remote", "set-url", "origin", f"{remote}.gone")
+    assert await morning.groups() == {"t-1": "landed", "t-2": "unpushed"}
+    git(morning.top, "remote", "set-url", "origin", remote)
+    git(morning.top, "push", "--quiet", "origin", "main")
+    assert await morning.groups() == {"t-1": "landed"}
 
 
-@pytest.mark.parametrize(("later", "cause"), [("a", "later work has changed a"), ("needs-a", "a is missing")])
-async def test_a_revert_that_cannot_land_changes_nothing(morning: Morning, later: str, cause: str) -> None:
-    """The error has the conflict or the output of the check, and the task to reject first."""
-    await morning.land("Add a", {"a": "1\n"})
-    await morning.land("Build on it", {later: "2\n"}, dependsOn=["t-1"])
-    before = await morning.get("t-1"), git(morning.top, "rev-parse", LANDED)
+async def test_git_decides_what_can_be_merged(morning: Morning) -> None:
+    """A change that was removed by hand is set aside, and one whose commits git lacks is in another clone."""
+    await morning.work("touch a")
+    git(morning.top, "branch", "--force", LANDED, "main")
+    await add_landed(morning.client, "Landed elsewhere", sample_change())
 
-    error = (await morning.review("reject", "t-1", "no", code=5)).err
+    assert await morning.groups() == {"t-1": "set aside", "t-2": "elsewhere"}
+    await morning.client.call("task.retry", id="t-1")
+    await morning.work()
+    assert await morning.groups() == {"t-1": "landed", "t-2": "elsewhere"}
 
-    assert cause in error
-    assert "First reject t-2" in error
-    assert (await morning.get("t-1"), git(morning.top, "rev-parse", LANDED)) == before
+
+async def test_the_whole_diff_of_a_failed_task_comes_from_its_branch(morning: Morning) -> None:
+    """The server has only the start of a large diff, and work that was dropped meanwhile is no part of it."""
+    await morning.work("touch earlier")
+    await morning.work(f"yes | head -n {DIFF_BYTES_MAX} > needs-a; echo the end >> needs-a")
+    await morning.review("drop", "t-1")
+
+    printed = (await morning.review("t-2")).out
+
+    assert printed.startswith("t-2    still fails")
+    assert printed.endswith("+the end\n")
+    assert "earlier" not in printed
+
+
+async def test_a_worktree_is_listed_while_it_exists(morning: Morning, tmp_path: Path) -> None:
+    """It is in progress while its task runs, and kept afterwards."""
+    path = tmp_path / "kept"
+    path.mkdir()
+    held = await begin_task(morning.client, "Add a", worktree={"path": str(path), "branch": "claudebench/t-1"})
+    assert f"in progress in {path}" in (await morning.review()).out
+
+    await morning.client.call("task.complete", **held, result={"commit": "b" * 40, "branch": LANDED})
+    assert f"work is kept in {path}" in (await morning.review()).out
+    path.rmdir()
+    assert (await morning.review()).out == NOTHING
+
+
+async def test_a_batch_and_a_second_try_are_shown(morning: Morning) -> None:
+    """Review names the other tasks of the batch, and prints the first try's output."""
+    check = PASSED | {"batch": ["t-1", "t-2", "t-3"], "flakyOutput": "port in use"}
+    await add_landed(morning.client, "Add is_slug", sample_change(check=check))
+
+    printed = (await morning.review("--diff")).out
+
+    for part in ("checked together with t-2 and t-3", "passed at the second try", "port in use", "+def is_slug"):
+        assert part in printed
 
 
 async def test_without_the_repository_the_server_is_the_source(morning: Morning, tmp_path: Path) -> None:
@@ -243,5 +363,5 @@ async def test_without_the_repository_the_server_is_the_source(morning: Morning,
     assert summary.startswith("2 landed on claudebench/landed, unchecked · 1 asks you · 1 still fails · 1 changed no")
     for part in ("or as an option?", "1 failed, 48 passed", "slug.worktrees/t-4", "waits for t-4", "t-5 --accept"):
         assert part in summary
-    assert "\npaused: main conflicts" in summary
+    assert "\npaused: the check fails" in summary
     assert "+def is_slug" in (await morning.review("t-4")).out
