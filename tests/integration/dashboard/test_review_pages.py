@@ -10,7 +10,16 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.support.pages import read_page
-from tests.support.sample_changes import add_backlog, add_landed, begin_task, pause_worker, record_outcome, report_change, sample_change, PASSED
+from tests.support.sample_changes import (
+    PASSED,
+    add_backlog,
+    add_landed,
+    begin_task,
+    pause_worker,
+    record_outcome,
+    report_change,
+    sample_change,
+)
 
 from claudebench.work.model import LANDED
 from claudebench.work.review.items import read_item, split_diff

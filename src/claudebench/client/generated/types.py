@@ -1310,6 +1310,7 @@ class Problems(ApiType, kw_only=True):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
+    changes: list[SetAsideChange] = []
 
 
 class Question(ApiType, kw_only=True):
@@ -1761,6 +1762,17 @@ class SessionTodos(ApiType, kw_only=True):
 
     instance_id: str
     todos: list[Todo]
+
+
+class SetAsideChange(ApiType, kw_only=True):
+    """A change that has left its series, and waits for `change.drop`, `change.reject` or `task.retry`."""
+
+    workspace: str
+    id: str
+    task_id: str
+    title: str
+    state: str
+    member: str = ""
 
 
 class SetPauseResult(ApiType, kw_only=True):
