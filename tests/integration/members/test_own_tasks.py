@@ -231,9 +231,10 @@ async def test_the_work_of_a_member_lands(team: Team, tmp_path: Path) -> None:
     assert "--from owner" in own.err
     both = await run_command(shop, *work, "--from", "owner", *program, environment=variables)
     assert both.code == 0, both.err
+    variables["CLAUDEBENCH_TOKEN"] = ada.person.token
     rejected = await run_command(shop, "review", "reject", "t-2", "no", *address, environment=variables)
     assert "belongs to the owner" in rejected.err
-    await run_command(shop, "review", "merge", *address, environment=variables)
+    await run_command(shop, "review", "merge", "--yes", *address, environment=variables)
     review = await run_command(shop, "review", "--json", *address, environment=variables)
 
     assert git(shop, "ls-tree", "--name-only", "HEAD").split() == ["hers", "his", "list"]
