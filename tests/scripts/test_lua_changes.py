@@ -30,68 +30,84 @@ class ChangeLedger:
         self.store = ChangeStore(ledger.connection)
 
     async def start(self, n: int) -> None:
+        """Let the worker hold a task."""
         await self.ledger.update(n, worker=WORKER, status="in_progress")
 
     async def update(self, n: int, state: str, **fields: Any) -> ChangeRecord:
+        """Update a change in its task's current epoch."""
         task = await self.ledger.get(n)
         params = {"taskId": task.id, "epoch": task.epoch, "series": SERIES, "state": state} | fields
         request = msgspec.convert(params, model.ChangeUpdateRequest)
         return (await self.store.update(self.ledger.origin(), request)).result
 
     async def queued(self, *depends_on: int) -> int:
+        """Create a held task whose first revision is queued."""
         n = await self.ledger.create(depends_on=depends_on)
         await self.start(n)
         await self.update(n, "queued", revision=1)
         return n
 
     async def landed(self, *depends_on: int) -> int:
+        """Create a completed task whose first revision has landed."""
         n = await self.queued(*depends_on)
         await self.report(n, "landed")
         await self.ledger.complete(n, WORKER)
         return n
 
     async def outcome(self, n: int, state: str, **fields: Any) -> dict[str, Any]:
+        """Return an outcome, by default of the first revision."""
         task = await self.ledger.get(n)
         return {"id": change_id_of(task.id, task.created_at), "taskId": task.id, "state": state, "revision": 1} | fields
 
     async def begin(self, series: str = SERIES) -> int:
+        """Begin a rebuild, and return its term."""
         return (await self.store.begin_rebuild(self.ledger.origin(), series)).result.term
 
     async def record(self, *outcomes: dict[str, Any], term: int = 0) -> None:
+        """Record outcomes, by default in a new term."""
         params = {"series": SERIES, "term": term or await self.begin(), "outcomes": outcomes}
         await self.store.record(self.ledger.origin(), msgspec.convert(params, model.ChangeRecordRequest))
 
     async def report(self, n: int, state: str, **fields: Any) -> ChangeRecord:
+        """Record one outcome, and return the change."""
         await self.record(await self.outcome(n, state, **fields))
         return await self.get(n)
 
     async def confirm(self, *revisions: dict[str, Any], term: int = 0, base: str = "") -> list[str]:
+        """Return the ids of the refused changes."""
         params = {"series": SERIES, "term": term or await self.begin(), "revisions": revisions, "base": base}
         request = msgspec.convert(params, model.ChangeConfirmRequest)
         return (await self.store.confirm(self.ledger.origin(), request)).result.refused
 
     async def reject(self, n: int) -> ChangeRecord:
+        """Reject a change as the operator."""
         request = model.ChangeRejectRequest(id=f"t-{n}", reason="Rename it")
         return (await self.store.reject(self.ledger.origin(), request, "operator")).result
 
     async def drop(self, n: int, **fields: Any) -> ChangeRecord:
+        """Drop a change."""
         request = msgspec.convert({"id": f"t-{n}", **fields}, model.ChangeDropRequest)
         return (await self.store.drop(self.ledger.origin(), request)).result
 
     async def ask(self, n: int, kind: str = "question") -> None:
+        """Let the worker suspend a task with a question."""
         await self.start(n)
         await self.ledger.tasks.ask(self.ledger.origin(WORKER), n, (WORKER, ""), "Which name?", kind)
 
     async def answer(self, n: int, **fields: Any) -> None:
+        """Answer a task's question."""
         await self.ledger.tasks.answer(self.ledger.origin(), TaskAnswerRequest(id=f"t-{n}", **fields), "operator")
 
     async def get(self, n: int, *, diff: bool = False) -> ChangeRecord:
+        """Return a change."""
         return await self.store.get(self.ledger.workspace, model.ChangeGetRequest(id=f"t-{n}", diff=diff))
 
     async def page(self, **fields: Any) -> model.ChangePage:
+        """Return a page of changes."""
         return await self.store.list(self.ledger.workspace, model.ChangeListRequest(**fields))
 
     async def claim_all(self) -> list[int]:
+        """Claim the ready tasks, and return their numbers."""
         return [int(task.id[2:]) for task in await self.ledger.claim(WORKER, 10)]
 
 

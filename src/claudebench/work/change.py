@@ -42,44 +42,41 @@ class ChangeState(StrEnum):
     MERGED = "merged"
 
 
-class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True):
-    """A change as the server stores it. A revision number of 0 means none.
-
-    Args:
-        task_id: '' for a commit that belongs to no task of this server.
-        series: the name of the series that the change is in, or is meant for.
-        revision: the latest revision.
-        landed_revision: the latest revision that has entered the series.
-        merged_revision: the latest revision that the target has. `merged_into` is a target commit that has it.
-        rejected_revision: this revision and earlier ones can only be merged together with a later one.
-        removed_revision: this revision and earlier ones must leave the series, for any reason.
-        dropped_revision: the latest revision that the user has dropped.
-        rejections: how often the user has rejected or dropped the change. After each time, an agent must run.
-        repairs: the agent runs that conflicts and failed checks have cost since the user last decided.
-        commits: its commits when it was last seen in the series, oldest first.
-        depends_on: the tasks whose changes it builds on.
-        reason: why it is in this state, such as the user's reason for a rejection.
-        details: its files, check and summary. The diff is empty unless it was requested.
-    """
+class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
+    """A change as the server stores it. A revision number of 0 means none."""
 
     id: str
-    task_id: str = ""
-    series: str = ""
+    task_id: Annotated[str, Meta(description="Empty for a commit that belongs to no task of this server")] = ""
+    series: Annotated[str, Meta(description="The name of the series that the change is in, or is meant for")] = ""
     title: str = ""
-    state: ChangeState = ChangeState.WORKING
-    revision: int = 0
-    landed_revision: int = 0
-    merged_revision: int = 0
-    merged_into: str = ""
-    rejected_revision: int = 0
-    removed_revision: int = 0
-    dropped_revision: int = 0
-    rejections: int = 0
-    repairs: int = 0
-    commits: list[str] = []
-    depends_on: list[str] = []
-    reason: str = ""
-    details: CodeChange | None = None
+    # With a factory, the JSON always has the state. A plain default would be omitted.
+    state: ChangeState = msgspec.field(default_factory=lambda: ChangeState.WORKING)
+    revision: Annotated[int, Meta(description="The latest revision")] = 0
+    landed_revision: Annotated[int, Meta(description="The latest revision that has entered the series")] = 0
+    merged_revision: Annotated[int, Meta(description="The latest revision that the target has")] = 0
+    merged_into: Annotated[str, Meta(description="A target commit that has it")] = ""
+    rejected_revision: Annotated[
+        int, Meta(description="This revision and earlier ones can only be merged together with a later one")
+    ] = 0
+    removed_revision: Annotated[
+        int, Meta(description="This revision and earlier ones must leave the series, for any reason")
+    ] = 0
+    dropped_revision: Annotated[int, Meta(description="The latest revision that the user has dropped")] = 0
+    rejections: Annotated[
+        int,
+        Meta(description="How often the user has rejected or dropped the change. After each time, an agent must run"),
+    ] = 0
+    repairs: Annotated[
+        int, Meta(description="The agent runs that conflicts and failed checks have cost since the user last decided")
+    ] = 0
+    commits: Annotated[
+        list[str], Meta(description="Its commits when it was last seen in the series, oldest first")
+    ] = []
+    depends_on: Annotated[list[str], Meta(description="The tasks whose changes it builds on")] = []
+    reason: Annotated[str, Meta(description="Why it is in this state, such as the user's reason for a rejection")] = ""
+    details: Annotated[
+        CodeChange | None, Meta(description="Its files, check and summary. The diff is empty unless it was requested")
+    ] = None
     updated_at: str = ""
 
     @property
@@ -114,38 +111,29 @@ class ChangeOutcome(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=
     """What a rebuild has done to a change, or has found in git.
 
     The server shortens a long title, reason, diff or list of commits, so that no commit can stop a rebuild.
-
-    Args:
-        task_id: the task that the change's commits name, if any.
-        state: `landed`, `merged`, `evicted`, `probably_merged` or `set_aside`.
-        details: replaces the stored details and diff, if it is set.
     """
 
     id: ChangeId
-    task_id: str = ""
+    task_id: Annotated[str, Meta(description="The task that the change's commits name, if any")] = ""
     title: str = ""
-    state: ChangeState
+    state: Annotated[ChangeState, Meta(description="`landed`, `merged`, `evicted`, `probably_merged` or `set_aside`")]
     revision: RevisionNumber
     commits: list[CommitId] = []
     merged_into: CommitId = ""
     reason: str = ""
-    details: CodeChange | None = None
+    details: Annotated[CodeChange | None, Meta(description="Replaces the stored details and diff, if it is set")] = None
 
 
-class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True):
-    """A series as the server stores it.
-
-    Args:
-        term: the fencing token of the latest rebuild.
-        bases: the last 20 target commits that it was built on, newest first. They show where it starts after the
-            target is rewritten.
-        passed: a digest of the latest published tree and of the commands that it has passed.
-    """
+class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
+    """A series as the server stores it."""
 
     name: str
-    term: int = 0
-    bases: list[str] = []
-    passed: str = ""
+    term: Annotated[int, Meta(description="The fencing token of the latest rebuild")] = 0
+    # The bases show where the series starts after the target is rewritten.
+    bases: Annotated[list[str], Meta(description="The last 20 target commits that it was built on, newest first")] = []
+    passed: Annotated[
+        str, Meta(description="A digest of the latest published tree and of the commands that it has passed")
+    ] = ""
 
 
 def change_id_of(task_id: str, created_at: str) -> str:

@@ -88,7 +88,7 @@ class Snapshot(NamedTuple):
     commit: str
 
 
-class CheckResult(msgspec.Struct, frozen=True, rename="camel"):
+class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """A run of the check.
 
     Args:
@@ -120,7 +120,7 @@ class FileChange(msgspec.Struct, frozen=True):
     deleted: int
 
 
-class CodeChange(msgspec.Struct, rename="camel", kw_only=True):
+class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """The content of a change, as review shows it.
 
     Args:

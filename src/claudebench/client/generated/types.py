@@ -303,20 +303,20 @@ class ChangeOutcome(ApiType, kw_only=True):
     """What a rebuild has done to a change, or has found in git.
 
     The server shortens a long title, reason, diff or list of commits, so that no commit can stop a rebuild.
-
-    Args:     task_id: the task that the change's commits name, if any.     state: `landed`, `merged`, `evicted`,
-    `probably_merged` or `set_aside`.     details: replaces the stored details and diff, if it is set.
     """
 
     id: str
     task_id: str = ""
+    """The task that the change's commits name, if any"""
     title: str = ""
     state: str
+    """`landed`, `merged`, `evicted`, `probably_merged` or `set_aside`"""
     revision: int
     commits: list[str] = []
     merged_into: str = ""
     reason: str = ""
     details: CodeChange | None = None
+    """Replaces the stored details and diff, if it is set"""
 
 
 class ChangePage(ApiType, kw_only=True):
@@ -328,38 +328,41 @@ class ChangePage(ApiType, kw_only=True):
 
 
 class ChangeRecord(ApiType, kw_only=True):
-    """A change as the server stores it. A revision number of 0 means none.
-
-    Args:     task_id: '' for a commit that belongs to no task of this server.     series: the name of the series that
-    the change is in, or is meant for.     revision: the latest revision.     landed_revision: the latest revision that
-    has entered the series.     merged_revision: the latest revision that the target has. `merged_into` is a target
-    commit that has it.     rejected_revision: this revision and earlier ones can only be merged together with a later
-    one.     removed_revision: this revision and earlier ones must leave the series, for any reason.
-    dropped_revision: the latest revision that the user has dropped.     rejections: how often the user has rejected or
-    dropped the change. After each time, an agent must run.     repairs: the agent runs that conflicts and failed checks
-    have cost since the user last decided.     commits: its commits when it was last seen in the series, oldest first.
-    depends_on: the tasks whose changes it builds on.     reason: why it is in this state, such as the user's reason for
-    a rejection.     details: its files, check and summary. The diff is empty unless it was requested.
-    """
+    """A change as the server stores it. A revision number of 0 means none."""
 
     id: str
     task_id: str = ""
+    """Empty for a commit that belongs to no task of this server"""
     series: str = ""
+    """The name of the series that the change is in, or is meant for"""
     title: str = ""
-    state: str = "working"
+    state: str | None = None
     revision: int = 0
+    """The latest revision"""
     landed_revision: int = 0
+    """The latest revision that has entered the series"""
     merged_revision: int = 0
+    """The latest revision that the target has"""
     merged_into: str = ""
+    """A target commit that has it"""
     rejected_revision: int = 0
+    """This revision and earlier ones can only be merged together with a later one"""
     removed_revision: int = 0
+    """This revision and earlier ones must leave the series, for any reason"""
     dropped_revision: int = 0
+    """The latest revision that the user has dropped"""
     rejections: int = 0
+    """How often the user has rejected or dropped the change. After each time, an agent must run"""
     repairs: int = 0
+    """The agent runs that conflicts and failed checks have cost since the user last decided"""
     commits: list[str] = []
+    """Its commits when it was last seen in the series, oldest first"""
     depends_on: list[str] = []
+    """The tasks whose changes it builds on"""
     reason: str = ""
+    """Why it is in this state, such as the user's reason for a rejection"""
     details: CodeChange | None = None
+    """Its files, check and summary. The diff is empty unless it was requested"""
     updated_at: str = ""
 
 
@@ -1669,17 +1672,15 @@ class ScriptMetrics(ApiType, kw_only=True):
 
 
 class SeriesRecord(ApiType, kw_only=True):
-    """A series as the server stores it.
-
-    Args:     term: the fencing token of the latest rebuild.     bases: the last 20 target commits that it was built on,
-    newest first. They show where it starts after the         target is rewritten.     passed: a digest of the latest
-    published tree and of the commands that it has passed.
-    """
+    """A series as the server stores it."""
 
     name: str
     term: int = 0
+    """The fencing token of the latest rebuild"""
     bases: list[str] = []
+    """The last 20 target commits that it was built on, newest first"""
     passed: str = ""
+    """A digest of the latest published tree and of the commands that it has passed"""
 
 
 class SessionContext(ApiType, kw_only=True):

@@ -72,7 +72,7 @@ async def list_(request: model.ChangeListRequest, context: Context, changes: Cha
 async def update(request: model.ChangeUpdateRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
     """Record the progress of a task's change. Only the task's holder can.
 
-    Omitted fields keep their values, but a new state clears `reason`. The reply has no details. If the holder loses
+    Omitted fields keep their values, but a new state clears `reason`. The reply has no diff. If the holder loses
     the task, a queued or checking change is reported as `working`.
     """
     return context.record_change(await changes.update(context.origin(), request))

@@ -29,7 +29,7 @@ _RECORD = ChangeRecord(id=ID, task_id="t-1", series=SERIES, title=TITLE, updated
 _QUEUED = to_builtins(_RECORD) | {"state": "queued", "revision": 1}
 _REJECTED = _QUEUED | {"state": "rejected", "rejectedRevision": 1, "rejections": 1, "reason": REJECT["reason"]}
 _DROPPED = _QUEUED | {"state": "dropped", "removedRevision": 1, "droppedRevision": 1, "rejections": 1}
-_SERIES = {"name": SERIES, "term": 1, "bases": [], "passed": ""}
+_SERIES = {"name": SERIES, "term": 1}
 
 EXAMPLES = {
     "change.get": CommandDocs((Example("a task's change", {"id": "t-1"}, _QUEUED, given=QUEUED),), errors=(NotFound,)),

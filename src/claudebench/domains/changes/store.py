@@ -101,7 +101,7 @@ class MergeQueueFigures(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ChangeStore:
-    """The changes and series of all workspaces. Only `get` and `list` return details."""
+    """The changes and series of all workspaces. Only `get` returns a diff."""
 
     connection: Connection
 
@@ -134,8 +134,8 @@ class ChangeStore:
             reason=request.reason and request.reason[:MESSAGE_MAX],
             details=_pack_details(request.details),
         )
-        position, record = await self.connection.change(UPDATE, origin, _pack(update))
-        return Change(position.decode(), _read_record(record))
+        position, record, details = await self.connection.change(UPDATE, origin, _pack(update))
+        return Change(position.decode(), _read_record(record, details))
 
     async def begin_rebuild(self, origin: Origin, series: str) -> Change[SeriesRecord]:
         position, record = await self.connection.change(BEGIN_REBUILD, origin, series)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from claudebench.core.store.idle import IdleState
+from claudebench.domains.changes.store import MergeQueueFigures
 from claudebench.domains.sessions.store import SessionCounts
 from claudebench.domains.tasks.model import TaskBacklog, UnservedTasks
 from claudebench.domains.tasks.store import TaskQueue
@@ -47,7 +48,8 @@ class StandInStores:
         """Create the monitor of the workspaces."""
         stores: Any = self
         self.connection = SimpleNamespace(idle=IdleState())
-        self.monitor = BacklogMonitor(stores, stores, stores, stores, stores)
+        changes: Any = SimpleNamespace(measure=self.measure_merge_queue)
+        self.monitor = BacklogMonitor(stores, stores, stores, stores, stores, changes)
         self.read: list[tuple[str, bool]] = []
 
     def known(self) -> list[str]:
@@ -62,6 +64,10 @@ class StandInStores:
         """Return a backlog of two tasks."""
         self.read.append((workspace, self.monitor.is_complete))
         return backlog(0).tasks, []
+
+    async def measure_merge_queue(self, _: str) -> MergeQueueFigures:
+        """Return an empty merge queue."""
+        return MergeQueueFigures()
 
     async def count(self, _: str) -> SessionCounts:
         """Return no sessions."""

@@ -2,8 +2,9 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep task persons changes change_records series refuse event
+-- KEYS  changedetails
 -- ARGV  given_ms actor meta packed_update
--- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record}.
+-- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details}.
 local function refuse_unless_holder(t, epoch)
   if epoch ~= t.epoch then
     return refuse(STALE, 'the task has had another holder since this epoch', 'current', t.epoch)
@@ -44,4 +45,5 @@ if is_transition and c.state == 'check_failed' then measure_check(update.details
 store_series(s)
 save_change(c, update.details)
 if is_transition then emit_change(c, c.state, c.revision) end
-return {last_position(), cmsgpack.pack(c), is_repeatable = true}
+local details = redis.call('HGET', k_changedetails(c.id), 'details')
+return {last_position(), cmsgpack.pack(c), details, is_repeatable = true}

@@ -1,0 +1,121 @@
+"""The commands change.* on a shared server: who may write a change, and what readers see."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from claudebench.errors import Unauthorized
+from claudebench.testing.conditions import eventually
+from claudebench.work.change import change_id_of
+
+if TYPE_CHECKING:
+    from tests.support.team import Team
+
+    from claudebench.testing.client import RawClient
+
+SHARED = "shared/main"
+
+
+async def _start(worker: RawClient, **fields: Any) -> dict[str, Any]:
+    """Create and claim a task, and return the fields of an outcome that name its change."""
+    await worker.call("system.register", instanceId="w", roles=[])
+    task = await worker.call("task.create", text="a task", **fields)
+    await worker.call("task.claim", instanceId="w")
+    return {"id": change_id_of(task["id"], task["createdAt"]), "taskId": task["id"], "revision": 1}
+
+
+async def _record(worker: RawClient, series: str, *outcomes: dict[str, Any]) -> Any:
+    term = (await worker.call("change.begin_rebuild", series=series))["term"]
+    return (await worker.call("change.record", series=series, term=term, outcomes=outcomes))["ignored"]
+
+
+async def _land(worker: RawClient, series: str, **fields: Any) -> dict[str, Any]:
+    change = await _start(worker, **fields)
+    await _record(worker, series, change | {"state": "landed"})
+    await worker.call("task.complete", id=change["taskId"], epoch=1)
+    return change
+
+
+async def test_only_the_holder_updates_and_only_the_user_decides(team: Team) -> None:
+    """A colleague can neither update, reject nor drop a change, and no agent can reject or drop it."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    await _start(ada.agents)
+    with pytest.raises(Unauthorized):
+        await bob.agents.call("change.update", taskId="t-1", epoch=1, series=SHARED, state="queued")
+    await ada.agents.call("change.update", taskId="t-1", epoch=1, series=SHARED, state="queued")
+
+    for command in ("change.reject", "change.drop"):
+        for caller in (ada.agents, team.agents, bob.person):
+            with pytest.raises(Unauthorized):
+                await caller.call(command, id="t-1", reason="No")
+        await ada.person.call(command, id="t-1", reason="No")
+
+
+async def test_a_colleague_evicts_only_from_a_shared_series(team: Team) -> None:
+    """A colleague's rebuild affects the changes in a shared series, and no other change or task."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    shared = await _land(ada.agents, SHARED)
+    private = await _land(ada.agents, "laptop")
+    unrecorded = await _start(ada.agents)
+    evictions = [change | {"state": "evicted"} for change in (shared, private, unrecorded)]
+
+    with pytest.raises(Unauthorized):
+        await bob.agents.call("change.begin_rebuild", series="laptop")
+    assert len(await _record(bob.agents, "shared/invented", *evictions)) == 3
+    assert await _record(bob.agents, SHARED, *evictions) == [private["id"], unrecorded["id"]]
+    tasks = (await ada.person.call("task.list", order="asc"))["tasks"]
+    assert [task["status"] for task in tasks] == ["pending", "completed", "in_progress"]
+
+
+async def test_a_change_id_cannot_be_taken_in_advance(team: Team) -> None:
+    """A removal that a colleague records under a task's change id does not apply to that task."""
+    bob = await team.add("bob")
+    change = await _start(team.agents)
+    await _record(bob.agents, "own", {"id": change["id"], "state": "set_aside", "revision": 9})
+
+    record = await team.agents.call("change.update", taskId="t-1", epoch=1, series=SHARED, state="queued")
+    assert "removedRevision" not in record
+    assert (await bob.agents.call("change.list", series="own"))["changes"] == []
+
+
+async def test_secrets_are_masked_but_code_is_not(team: Team) -> None:
+    """Readers see no token in a change or its events, and they see code that only mentions a password."""
+    token = "ghp_" + "a1B2c3" * 6
+    code = '+password = "hunter2hunter2"\n'
+    details = {"diff": f"{code}+{token}\n", "summary": f"I used {token}"}
+    change = await _start(team.agents)
+    await _record(team.agents, SHARED, change | {"state": "landed", "details": details, "reason": token})
+
+    record = await team.agents.call("change.get", id="t-1", diff=True)
+    assert record["details"]["diff"] == f"{code}+***\n"
+    assert token not in str([record, await team.agents.call("event.list")])
+
+
+async def test_the_sql_record_follows_decisions(team: Team) -> None:
+    """After each decision, SQL has the same tasks as the store."""
+    await _land(team.agents, SHARED)
+    await _land(team.agents, SHARED, dependsOn=["t-1"])
+    await _start(team.agents, dependsOn=["t-1", "t-2"])
+    await team.agents.call("change.update", taskId="t-3", epoch=1, series=SHARED, state="working")
+
+    for command, task_id in (("reject", "t-2"), ("drop", "t-1"), ("reject", "t-3"), ("drop", "t-2")):
+        await team.operator.call(f"change.{command}", id=task_id, reason="No")
+        assert (await team.operator.call("record.verify"))["differences"] == []
+
+
+async def test_metrics_show_the_queue(team: Team) -> None:
+    """`/metrics` reports the changes that are being checked, and the time of finished checks."""
+    await _start(team.agents)
+    details = {"check": {"state": "failed", "seconds": 41.5}}
+    for state in ("check_failed", "checking"):
+        await team.agents.call("change.update", taskId="t-1", epoch=1, series=SHARED, state=state, details=details)
+
+    async def is_reported() -> bool:
+        text = (await team.operator.get("/metrics")).body.decode()
+        return 'queue_changes{state="checking"} 1' in text and "queue_check_seconds_total 41.5" in text
+
+    await eventually(is_reported)
