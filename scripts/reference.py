@@ -491,7 +491,12 @@ def writers() -> dict[str, set[str]]:
 
 def _lua_events(path: Path) -> set[str]:
     calls = _LUA_EMIT.findall(LuaSource(path.stem, path.read_text(encoding="utf-8")).body)
-    return {name for call in calls for name in _LUA_TEXT.findall(call)}
+    names = set[str]()
+    for text in _LUA_TEXT.findall(" ".join(calls)):
+        # A prefix, as in `emit('change.' .. verb`, stands for all the declared types that begin with it.
+        declared = [name for name in CATALOGUE.types if text.endswith(".") and name.startswith(text)]
+        names.update(declared or [text])
+    return names
 
 
 def _python_events(path: Path) -> set[str]:

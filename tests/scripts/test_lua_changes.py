@@ -237,6 +237,16 @@ async def test_evictions_in_any_order(ledger: Ledger, changes: ChangeLedger) -> 
             await ledger.complete(n, WORKER)
 
 
+async def test_indirect_dependency_is_awaited(ledger: Ledger, changes: ChangeLedger) -> None:
+    """A task also waits for an evicted change that only its own change names as a dependency."""
+    first = await changes.landed()
+    second = await changes.queued()
+    await changes.update(second, "queued", dependsOn=[f"t-{first}", f"t-{second}"])
+    await changes.report(first, "evicted")
+
+    assert (await ledger.get(second)).open_dependencies == [f"t-{first}"]
+
+
 async def test_split_parent_stays_split(ledger: Ledger, changes: ChangeLedger) -> None:
     """A rejected parent stays split and waits for a rejected part, and its drop suspends that part."""
     parent = await changes.queued()

@@ -78,6 +78,7 @@ async def issue_numbers(client: RawClient) -> dict[str, int]:
         "epoch": claimed["task"]["epoch"],
         "task": await create(client),
         "term": (await client.call("lock.acquire", name="deploy", instanceId="b"))["term"],
+        "rebuild": (await client.call("change.begin_rebuild", series="main"))["term"],
         "version": (await client.call("state.sync", key="k", data=2, expectedVersion=version))["version"],
         "question": int((await client.call("approval.request", **call))["id"][2:]),
     }

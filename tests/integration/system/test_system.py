@@ -254,6 +254,14 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ("task.release", {"id": "t-1", "instanceId": "w", "epoch": 3}, "task.released"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),
     ("task.report", {"id": "t-1", "instanceId": "w", "epoch": 5, "output": "o"}, "task.output"),
+    ("change.update", {"taskId": "t-1", "epoch": 5, "series": "s", "state": "queued"}, "change.queued"),
+    ("change.begin_rebuild", {"series": "s"}, "change.queued"),  # this and the next append no event
+    ("change.confirm", {"series": "s", "term": 1, "revisions": []}, "change.queued"),
+    (
+        "change.record",
+        {"series": "s", "term": 1, "outcomes": [{"id": "a" * 12, "state": "landed", "revision": 1}]},
+        "change.landed",
+    ),
     ("task.complete", {"id": "t-1", "instanceId": "w"}, "task.completed"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),
     ("task.fail", {"id": "t-2", "instanceId": "w", "error": "no"}, "task.failed"),

@@ -122,6 +122,8 @@ def test_signals_and_jobs_are_no_process_ids(data_dir: Path) -> None:
 TYPED = {
     "agent.halt": "halt",
     "agent.resume": "resume",
+    "change.reject": "review reject",
+    "change.drop": "review drop",
     "delivery.pause": "event delivery pause",
     "delivery.resume": "event delivery resume",
     "record.list_workspaces": "data record verify",
@@ -140,14 +142,15 @@ GROUPS = {
 
 @for_each_row("command", COMMANDS)
 def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> None:
-    """Agents may run every command of the command line except those that need the operator token."""
+    """Agents may run every command of the command line except those of the operator and the merge queue."""
     typed = TYPED.get(command.name) or command.name.removeprefix("system.").replace(".", " ").replace("_", "-")
     if group := GROUPS.get(typed.split()[0]):
         typed = f"{group} {typed}"
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
     ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a human
-    assert called == ("deny" if command.needs_person else "ask" if ends_session else "allow")
+    is_for_workers = command.name.startswith("change.") and command.changes  # a worker has only an agent's rights
+    assert called == ("deny" if command.needs_person or is_for_workers else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"
         assert decide(data_dir, "Bash", command=f"python3 -m claudebench {typed} x") == "deny"

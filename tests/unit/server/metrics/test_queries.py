@@ -27,7 +27,7 @@ def test_a_query_fits_the_catalogue(query: str) -> None:
         labels = re.findall(r"(\w+)(?:=|!=|!~)", conditions)
         assert {*labels} <= {*METRICS[name].labels, "job"}
         if METRICS[name].scope == "store":
-            assert re.search(rf"\b(max|min)( by \([\w, ]+\))? ?\({name}\b", query)
+            assert re.search(rf"\b(max|min)( by \([\w, ]+\))? ?\((rate\()?{name}\b", query)
 
 
 OF_ALL_WORKSPACES = {"resume", "trace", "up"}

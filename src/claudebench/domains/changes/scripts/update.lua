@@ -1,10 +1,12 @@
 -- update: records the progress of a change for its task's holder. A repeated call appends no event.
 --
 -- flags  allow-oom
--- uses  presence sweep task persons changes change_records series refuse event
--- KEYS  changedetails
+-- uses  presence sweep task dependencies persons changes change_records series refuse event
+-- KEYS  changedetails task dependents
 -- ARGV  given_ms actor meta packed_update
 -- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details}.
+local DEPENDENCIES_MAX = 200
+
 local function refuse_unless_holder(t, epoch)
   if epoch ~= t.epoch then
     return refuse(STALE, 'the task has had another holder since this epoch', 'current', t.epoch)
@@ -17,6 +19,25 @@ local function refuse_unless_holder(t, epoch)
   end
   if t.owner == '' then return refuse_task(t) end
   return refuse_other(member_of(t.owner), 'the attempt at t-' .. t.n)
+end
+
+-- A change can build on tasks that its own task does not name, such as the parts of a dependency. They become its
+-- dependencies, so that it waits when one of them is reopened.
+local function add_dependencies(t, task_ids)
+  local numbers = dependencies_of(t)
+  local is_known = {}
+  for _, number in ipairs(numbers) do is_known[number] = true end
+  for _, task_id in ipairs(task_ids) do
+    local other = find_task(task_id)
+    local is_new = other and other.status == 'completed' and not is_known[other.n]
+    local is_circular = is_new and redis.call('ZSCORE', k_dependents(t.n), other.n)
+    if is_new and not is_circular and #numbers < DEPENDENCIES_MAX then
+      is_known[other.n] = true
+      numbers[#numbers + 1] = other.n
+    end
+  end
+  redis.call('HSET', k_task(t.n), 'deps', table.concat(numbers, ' '))
+  index_dependencies(t)
 end
 
 local update = cmsgpack.unpack(packed_update)
@@ -42,6 +63,7 @@ c.reason = update.reason or c.reason
 if is_transition then c.updated_ms = now_ms end
 if is_in_queue(c) then c.queued_ms = c.queued_ms or now_ms else measure_wait(c) end
 if is_transition and c.state == 'check_failed' then measure_check(update.details) end
+if update.depends_on then add_dependencies(t, update.depends_on) end
 store_series(s)
 save_change(c, update.details)
 if is_transition then emit_change(c, c.state, c.revision) end
