@@ -2,6 +2,9 @@
 
 A batch takes what is waiting, and never waits for more. Its size limit doubles after a pass and halves after a failure,
 like the window of Zuul. A failed batch is bisected: its first half is tried next, until one change is left.
+
+A change goes back to its agent only after two failures that no other change explains, so one flaky check costs no agent
+run. Its failed batch counts as one of them if all other members have landed since.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ if TYPE_CHECKING:
     from claudebench.work.model import Snapshot
 
 FIRST_BATCH_MIN = 4
+BATCH_MIN = 2  # even if a third of the changes fail, pairs need fewer checks than single changes
 BATCH_MAX = 64
 ALL_PATHS = "/"  # stands for every path in `hold_back`; no file has this name
 
@@ -41,12 +45,21 @@ class LandingVerdict(NamedTuple):
     """The merge queue's answer to a submission.
 
     `overtaken` means that the revision passes on its own base, but not with newer work. `withdrawn` means that it is
-    no longer wanted, because its task has ended or has another worker.
+    no longer wanted, because its task has ended or has another worker. With `may_be_overtaken`, the check has failed,
+    but was not tried on the revision's own base.
     """
 
     kind: Literal["landed", "unchanged", "conflict", "overtaken", "check failed", "push refused", "withdrawn"]
     check: CheckResult = CheckResult("unchecked")
     conflicts: Sequence[str] = ()
+    may_be_overtaken: bool = False
+
+
+class LoneFailure(NamedTuple):
+    """A failed check of a commit that has one new revision."""
+
+    commit: str
+    check: CheckResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,11 +85,23 @@ class RevisionSubmission:
 
 @dataclass(slots=True, eq=False)
 class QueueEntry:
-    """A submission that waits for its verdict. `commit` is not written yet, and `paths` are the files it changes."""
+    """A submission that waits for its verdict.
+
+    Args:
+        commit: the revision as a commit that is not written yet.
+        paths: the files that it changes.
+        batchmates: the other members of its last failed batch.
+        failure: set from its failure alone until that is judged.
+        flaky_output: the output of such a failure that did not repeat.
+    """
 
     submission: RevisionSubmission
     commit: SeriesCommit
     paths: set[str]
+    batchmates: list[QueueEntry] = field(default_factory=list)
+    failure: LoneFailure | None = None
+    flaky_output: str = ""
+    has_landed: bool = False
     verdict: asyncio.Future[LandingVerdict] = field(default_factory=asyncio.Future)
 
     def answer(self, verdict: LandingVerdict | Exception) -> None:
@@ -159,13 +184,14 @@ class BatchLander:
     async def _land_forever(self) -> None:
         while True:
             self._has_work.clear()
-            if not any(map(self._may_land, self._waiting)):
+            if not self._find_unjudged() and not any(map(self._may_land, self._waiting)):
+                self._queue.checks.forget_failures()
                 await self._has_work.wait()
                 continue
             try:
                 with suppress(Stale):  # someone else has moved the branch, so start again from there
                     async with self._queue.take_turn() as view:
-                        await self._land_batch(view)
+                        await self._take_step(view)
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
                 for entry in self._waiting:
                     entry.answer(error)
@@ -174,8 +200,26 @@ class BatchLander:
             self._batch_ended.set()
             self._batch_ended = asyncio.Event()
 
+    async def _take_step(self, view: SeriesView) -> None:
+        """Judge a revision that has failed, or else try a batch."""
+        entry = self._find_unjudged()
+        if not entry or not entry.failure:
+            await self._land_batch(view)
+            return
+        await self._judge(view, entry, entry.failure)
+        await self._queue.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
+        entry.failure = None
+        entry.batchmates = []
+
+    def _find_unjudged(self) -> QueueEntry | None:
+        """Return an entry that has failed alone, once its batchmates have had their check."""
+        for entry in self._waiting:
+            if entry.failure and not entry.verdict.done() and not any(map(self._may_land, entry.batchmates)):
+                return entry
+        return None
+
     def _may_land(self, entry: QueueEntry) -> bool:
-        if entry.verdict.done():
+        if entry.verdict.done() or entry.failure:
             return False
         return entry.submission.is_repair or not any(map(entry.touches, self._held_paths))
 
@@ -198,17 +242,28 @@ class BatchLander:
         if not self._batch:
             return
         commits = await queue.replayer.write(view.tips.target, steps)
+        if failure := await queue.checks.find_failure(commits[-1].id):
+            # The rest of a failed batch has landed, so this is the same tree, and the same single failure.
+            for entry in self._batch:
+                entry.batchmates = []
+            await self._note_failure(view, commits[-1].id, failure)
+            return
         await self._set_batch_state(ChangeState.CHECKING)
         task_ids = [entry.submission.task_id for entry in self._batch]
         check = await queue.checks.try_once(commits[-1].id, list_names(task_ids))
         if check.has_failed:
-            if culprit := await self._narrow_down(view):
-                await self._judge(view, culprit, commits[-1].id, check)
+            await self._note_failure(view, commits[-1].id, check)
             return
 
-        check = msgspec.structs.replace(check, batch=task_ids if len(task_ids) > 1 else [])
+        flaky_output = check.flaky_output or max(entry.flaky_output for entry in self._batch)
+        check = msgspec.structs.replace(check, flaky_output=flaky_output, batch=task_ids if len(task_ids) > 1 else [])
+        await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
+
+    async def _try_to_publish(self, view: SeriesView, series: CheckedSeries) -> None:
+        """Land a batch that has passed, or find the member that the server or the remote refuses."""
+        queue = self._queue
         try:
-            await self._publish(view, CheckedSeries(commits, check, plan.removals))
+            await self._publish(view, series)
         except RevisionsRefused as error:
             for entry in self._batch:
                 if entry.commit.change_id in error.change_ids:
@@ -290,10 +345,19 @@ class BatchLander:
             revisions.append(NewRevision(claim, entry.submission.agent))
         await self._queue.publish(view, series, revisions)
         for entry in self._batch:
+            entry.has_landed = True
             entry.answer(LandingVerdict("landed", series.check))
         self._was_last_verdict_bad = False
         if not self._suspects and len(self._batch) >= self._size_limit:
             self._size_limit = min(2 * self._size_limit, BATCH_MAX)
+
+    async def _note_failure(self, view: SeriesView, commit: str, check: CheckResult) -> None:
+        """Remember the batch's failed check as evidence against its members."""
+        if culprit := await self._narrow_down(view):
+            culprit.failure = LoneFailure(commit, check)
+        elif self._suspects == self._batch:
+            for entry in self._batch:
+                entry.batchmates = [other for other in self._batch if other is not entry]
 
     async def _narrow_down(self, view: SeriesView) -> QueueEntry | None:
         """Take the next step after a failure. Return the only possible culprit, once there is just one."""
@@ -302,44 +366,48 @@ class BatchLander:
             await queue.rebuild_in_turn(view)  # the moved target may be the cause
             return None
         if not self._suspects:
-            self._size_limit = max(self._size_limit // 2, 1)
+            self._size_limit = max(self._size_limit // 2, BATCH_MIN)
         self._suspects = list(self._batch)
         return self._batch[0] if len(self._batch) == 1 else None
 
-    async def _judge(self, view: SeriesView, entry: QueueEntry, commit: str, failure: CheckResult) -> None:
+    async def _judge(self, view: SeriesView, entry: QueueEntry, failure: LoneFailure) -> None:
         """Find out why a single revision has failed. If it is not at fault, it keeps waiting."""
         checks = self._queue.checks
         task_id = entry.submission.task_id
-        if entry.verdict.done():
+        check = failure.check
+        has_newer_work = entry.commit.tree != await self._queue.replayer.tree_of(failure.commit)
+        has_failed_twice = entry.batchmates and all(other.has_landed for other in entry.batchmates)
+        if has_failed_twice and entry.commit.revision == 1:  # for a later one, it pays to find out the exact cause
+            entry.answer(LandingVerdict("check failed", check, may_be_overtaken=has_newer_work))
             return
+
         # The second try is on the agent's own files. That also tells a bug from a clash with newer work.
         passes_alone = False
-        has_newer_work = entry.commit.tree != await self._queue.replayer.tree_of(commit)
-        if has_newer_work and not failure.timed_out:
+        if has_newer_work and not check.timed_out:
             alone = await checks.try_once(entry.submission.snapshot.commit, f"{task_id} without newer work")
             passes_alone = not alone.has_failed
         if passes_alone or not has_newer_work:
-            failure = await checks.decide(commit, task_id)
-            if not failure.has_failed:  # it was flaky; the next batch finds the pass
-                return
-        if passes_alone:
-            self._send_back(entry, LandingVerdict("overtaken", failure))
+            check = await checks.decide(failure.commit, task_id)
+        if not check.has_failed:
+            entry.flaky_output = check.flaky_output
+        elif passes_alone:
+            self._send_back(entry, LandingVerdict("overtaken", check))
         elif await self._is_base_sound(view, task_id):
-            self._send_back(entry, LandingVerdict("check failed", failure))
+            self._send_back(entry, LandingVerdict("check failed", check))
 
     async def _is_base_sound(self, view: SeriesView, task_id: str) -> bool:
         """Return whether the series still passes without a failed revision. If not, rebuild it, which may pause."""
         # The base has passed before. While others wait, it is checked again only after two failures in a row.
-        is_queue_busy = sum(map(self._may_land, self._waiting)) > 1
+        is_queue_busy = any(map(self._may_land, self._waiting))
         if self._queue.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
             return True
-        result = await self._queue.checks.decide_again(view.tips.landed, f"the landed work without {task_id}")
+        result = await self._queue.checks.decide_again(
+            view.tips.landed or view.tips.target, f"the landed work without {task_id}"
+        )
         if result.has_failed:
             await self._queue.rebuild_in_turn(view)
         return not result.has_failed
 
     def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
         entry.answer(verdict)
-        self._suspects = []
         self._was_last_verdict_bad = True
-        self._queue.checks.forget_failures()

@@ -54,6 +54,11 @@ class TreeChecker:
             return None if result.has_failed else result
         return CheckResult("passed", command) if digest == self.published_digest else None
 
+    async def find_failure(self, commit: str) -> CheckResult | None:
+        """Return the latest failure of a commit's tree, unless it has been forgotten."""
+        failures = self._failures.get(await self.digest(commit))
+        return failures[-1] if failures else None
+
     async def try_once(self, commit: str, description: str) -> CheckResult:
         """Run the check once, unless the tree has passed before."""
         return await self.find_pass(commit) or await self._run(commit, description)
@@ -74,6 +79,10 @@ class TreeChecker:
         if await self.find_pass(commit):
             await self._run(commit, description)
         return await self.decide(commit, description)
+
+    async def forget_failure(self, commit: str) -> None:
+        """Give a commit's tree two new tries."""
+        self._failures.pop(await self.digest(commit), None)
 
     def forget_failures(self) -> None:
         """Give all trees two new tries. Call this when their failures have been acted on."""

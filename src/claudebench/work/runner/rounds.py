@@ -215,7 +215,11 @@ class TaskRounds:
                 problem = f"`{check.command}` fails: {last_line(check.output)}"
                 await self._record_return(ChangeState.CHECK_FAILED, problem, verdict, snapshot)
                 feedback = describe_refusal(check) if verdict.kind == "push refused" else describe_failure(check)
-                await self._fail_round(feedback, problem)
+                if verdict.may_be_overtaken:
+                    self._enter(RoundPhase.REPAIR, feedback)
+                    self._attempt.reporter.report(self._job, "check failed", self._back_with_agent)
+                else:
+                    await self._fail_round(feedback, problem)
 
     async def _record_return(
         self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot
