@@ -27,6 +27,7 @@ from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.review.items import GROUPS
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
+from claudebench.work.workspace_status import StatusReporter, follow_workspace
 from claudebench.worker.job import AskUser, ReleaseTask, SplitTask
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
@@ -85,7 +86,7 @@ class WorkerPlan:
     until_empty: bool = False
 
 
-class WorkerReporter(Protocol):
+class WorkerReporter(StatusReporter, Protocol):
     """The receiver of a worker's progress. `failures` counts the attempts that failed or did not start."""
 
     failures: int
@@ -167,7 +168,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             show_log()
             log.setLevel(logging.WARNING)  # the reporter already shows each task
             scaling = follow_queue(loop, client, plan.min_concurrency, plan.max_concurrency)
-            async with scaling, programs.pool.control(loop):
+            async with scaling, programs.pool.control(loop), follow_workspace(loop, client, reporter):
                 await loop.run(until_empty=plan.until_empty)
 
         if programs.budgets:

@@ -13,7 +13,8 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository
 
-from claudebench.cli.commands.worker import WorkerDisplay, work
+from claudebench.cli.commands.worker import work
+from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project

@@ -1,16 +1,11 @@
-"""`claudebench work` and `claudebench worker`: their options and their output. `work/run.py` runs the worker.
-
-Each event of a task is printed as a line. On a terminal, a table below shows the running tasks and their latest output.
-"""
+"""The options of `claudebench work` and `claudebench worker`. `work/run.py` runs the worker."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -21,9 +16,9 @@ from claudebench.cli.caller import current_workspace
 from claudebench.cli.client import connect
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
+from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
-from claudebench.guard.secrets.redaction import mask_text
 from claudebench.machine import project
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.run import WorkerPlan, choose_project, run_worker
@@ -32,105 +27,9 @@ from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from contextlib import AbstractContextManager
 
-    from claudebench.work.model import TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.worktrees.checkout import Checkout
-    from claudebench.worker.job import Job
-
-REFRESHES_PER_S = 4
-TEXT_WIDTH = 40
-EVENT_CHARACTERS_MAX = 300
-
-
-class RunningTaskRow(NamedTuple):
-    """A row in the table of running tasks."""
-
-    began_s: float
-    latest_line: str = ""
-
-
-class WorkerDisplay:
-    """The `WorkerReporter` of the command line. It prints text or JSON lines, with secrets masked."""
-
-    def __init__(self, *, json: bool) -> None:
-        self._json = json
-        self._running: dict[Job, RunningTaskRow] = {}
-        self.failures = 0
-
-    def progress(self, description: str) -> AbstractContextManager[object]:
-        return output.progress(description)
-
-    def waiting(self, url: str) -> None:
-        if sys.stdout.isatty() and not self._json:
-            output.print_note(f"waits for tasks at {url}; Ctrl-C ends it")
-
-    def show(self) -> AbstractContextManager[object]:
-        """Show the running tasks if stdout is a terminal."""
-        if self._json or not sys.stdout.isatty():
-            return nullcontext()
-        from rich.console import Console
-        from rich.live import Live
-
-        console = Console(markup=False, highlight=False, emoji=False)
-        return Live(console=console, refresh_per_second=REFRESHES_PER_S, transient=True, get_renderable=self._render)
-
-    def start(self, job: Job) -> None:
-        self._running[job] = RunningTaskRow(monotonic())
-        self.report(job, "started", job.text)
-
-    def set_line(self, job: Job, line: str) -> None:
-        """Show a line of output, unless the program has ended."""
-        if job in self._running:
-            self._running[job] = self._running[job]._replace(latest_line=line)
-
-    def set_stage(self, job: Job, stage: TaskStage, agent: str = "") -> None:
-        self.set_line(job, f"{agent} {stage}".strip())
-
-    def set_check(self, description: str) -> None:
-        pass
-
-    def end(self, job: Job, outcome: str, reason: str = "") -> None:
-        """Remove a task from the live table, count a failure, and print the outcome ('' if already reported)."""
-        row = self._running.pop(job)
-        if outcome in {"failed", "not started"}:
-            self.failures += 1
-        if outcome:
-            self.report(job, outcome, reason or row.latest_line, seconds=round(monotonic() - row.began_s, 1))
-
-    def report(self, job: Job, event: str, text: str, **fields: Any) -> None:
-        """Report an event of a task. `fields` appear only in JSON output."""
-        text = mask_text(text)
-        excerpt = text[:EVENT_CHARACTERS_MAX].replace("\n", " ")
-        line = output.format_cell(f"{job.id:<5} {event:<15} {excerpt}")
-        self._print(line.rstrip(), {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **fields})
-
-    def announce(self, event: str, text: str, **fields: Any) -> None:
-        """Report an event that belongs to no task, such as a pause.
-
-        `fields` are additional keys for the JSON output.
-        """
-        text = mask_text(text)
-        self._print(output.escape_controls(text), {"event": event, "text": text, **fields})
-
-    def _print(self, line: str, fields: dict[str, Any]) -> None:
-        with suppress(OSError):  # tasks continue if stdout is a closed pipe, or a file on a full disk
-            if self._json:
-                output.print_json(fields)
-            else:
-                output.print_text(line)
-
-    def _render(self) -> Any:
-        """Return the live table of running tasks: the id, elapsed time, text and latest output line of each."""
-        from rich.table import Table
-        from rich.text import Text
-
-        table = Table.grid(padding=(0, 2, 0, 0))
-        for job, (began_s, line) in self._running.items():
-            cells = (job.id, f"{monotonic() - began_s:.0f} s", mask_text(job.text)[:TEXT_WIDTH], mask_text(line))
-            table.add_row(*(Text(output.format_cell(cell), no_wrap=True, overflow="ellipsis") for cell in cells))
-        return table
 
 
 class WorkerOptions(NamedTuple):
@@ -369,7 +268,7 @@ def _create_plan(
         from_members=_split_names(options.from_),
         timeout_s=_time_limit_s(options.timeout),
         budget=options.budget,
-        repair_task=options.repair,
+        repair_task=f"t-{options.repair}" if options.repair and options.repair.isdigit() else options.repair,
         until_empty=options.until_empty,
     )
 

@@ -1,1 +1,1 @@
-"""What a terminal shows live: the screen of `claudebench` without a command, and the questions of agents."""
+"""What a terminal shows live: the screens of `claudebench` and `claudebench work`, and the questions of agents."""

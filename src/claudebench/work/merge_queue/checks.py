@@ -76,7 +76,7 @@ class TreeChecker:
 
     async def decide_again(self, commit: str, description: str) -> CheckResult:
         """Decide without trusting an earlier pass. This detects a broken environment, such as a stopped database."""
-        if await self.find_pass(commit):
+        if self._worktrees.project.check and await self.find_pass(commit):
             await self._run(commit, description)
         return await self.decide(commit, description)
 

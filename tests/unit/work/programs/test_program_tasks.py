@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from claudebench.cli.commands.worker import WorkerDisplay
+from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.errors import SettingsError
 from claudebench.work.programs.arguments import check_command, fill_arguments
 from claudebench.work.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
