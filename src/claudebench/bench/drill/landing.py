@@ -1,7 +1,7 @@
 """`claudebench fleet drill --landing`: workers in two clones land the changes of scripted agents on one remote.
 
-The changes conflict, fail the check alone or only together, and depend on each other. The promises are checked in git
-and in the journal of the agents, and not in what the workers report.
+The changes conflict, fail the check alone or only together, and depend on each other. The target moves too, so the
+series is rebuilt. The promises are checked in git and in the agents' journal, and not in what the workers report.
 """
 
 from __future__ import annotations
@@ -30,7 +30,12 @@ if TYPE_CHECKING:
 
 # Fails if a file has a bug or a conflict marker, or if two files use the same port.
 CHECK = "! grep -E '^(bug|<<<<<<<|>>>>>>>)' *.txt && ! grep -h ^port *.txt | sort | uniq -d | grep ."
-CLONES = "git clone -q --bare . ../remote && git clone -q ../remote ../0/shop && git clone -q ../remote ../1/shop"
+CLONES = (
+    "git clone -q --bare -c core.logAllRefUpdates=true . ../remote"  # its reflog has each move of the landing branch
+    " && git clone -q ../remote ../0/shop && git clone -q ../remote ../1/shop"
+)
+MOVE_TARGET = "echo news >> shop.txt && git commit -qam 'Add news' && git push -q ../remote main"
+FAULTS_PER_MOVE = 3  # the target moves just before one fault in this many
 GROUP = 10  # the pattern of tasks repeats after this many
 DEPENDENT = 7  # the task at this position in its group depends on the previous task
 
@@ -51,10 +56,19 @@ def script_of(number: int) -> AgentScript:
 
 
 class LandingEvidence(NamedTuple):
-    """The project, with the landing branch of the remote fetched, and the tasks that the server has completed."""
+    """The project, the tasks that the server has completed, and each tip that the remote's landing branch has had."""
 
     project: ScratchProject
     completed: set[str]
+    tips: list[str]
+
+
+def collect_evidence(project: ScratchProject, completed: set[str]) -> LandingEvidence:
+    """Fetch the remote's landing branch into the project, together with the tips that rebuilds have replaced."""
+    tips = project.shell(f"git -C ../remote log --walk-reflogs --format=%H {LANDED}").split()
+    (project.folder / "tips").write_text("\n".join(tips))
+    project.shell(f"git fetch -q --stdin ../remote +{LANDED}:{LANDED} < ../tips")
+    return LandingEvidence(project, completed, tips)
 
 
 def landed_once(evidence: LandingEvidence) -> Cases:
@@ -66,9 +80,20 @@ def landed_once(evidence: LandingEvidence) -> Cases:
 
 
 def landed_checked(evidence: LandingEvidence) -> Cases:
-    """Each commit on the landing branch passes the check."""
-    for commit, task in evidence.project.find_commits(LANDED):
-        yield evidence.project.passes_check(commit), f"the commit {commit} of {task} fails the check"
+    """The landing branch has moved only to trees that pass the check."""
+    for tip in evidence.tips:
+        yield evidence.project.passes_check(tip), f"the branch has moved to {tip}, which fails the check"
+
+
+def landed_as_series(evidence: LandingEvidence) -> Cases:
+    """The landing branch has never had a merge commit, a revert, or two commits of one task."""
+    project = evidence.project
+    for tip in evidence.tips:
+        # A revert either belongs to no task, or is its task's second commit.
+        tasks = [task for _, task in project.find_commits(f"main..{tip}")]
+        has_merges = project.shell(f"git rev-list --merges main..{tip}")
+        is_series = all(tasks) and len(set(tasks)) == len(tasks) and not has_merges
+        yield is_series, f"the branch has moved to {tip}, which is not a series with one commit for each task"
 
 
 def no_lost_work(evidence: LandingEvidence) -> Cases:
@@ -144,13 +169,13 @@ class LandingDrill(Drill):
         events = Counter(entry["event"] for entry in self._project.read("events"))
         self.progress.report(
             f"{len(self._project.read('journal'))} runs of agents, {events['conflict']} conflicts, "
-            f"{events['check failed']} failed checks, {events['failed']} failed attempts. Checking each commit."
+            f"{events['check failed']} failed checks, {events['failed']} failed attempts. Checking each move."
         )
-        self._project.shell(f"git fetch -q ../remote {LANDED}:{LANDED}")
-        evidence = LandingEvidence(self._project, {event.subject for event in log.of_type("task.completed")})
+        evidence = collect_evidence(self._project, {event.subject for event in log.of_type("task.completed")})
         invariants = [check_invariant(invariant, log) for invariant in (completed_once, one_holder, rising_epochs)]
         invariants += [
-            check_invariant(invariant, evidence) for invariant in (landed_once, landed_checked, no_lost_work)
+            check_invariant(invariant, evidence)
+            for invariant in (landed_once, landed_checked, landed_as_series, no_lost_work)
         ]
         return DrillResult(
             self.plan, self.seed, log, invariants, recoveries=[], late_results=0, began_s=began_s, ended_s=ended_s
@@ -158,8 +183,11 @@ class LandingDrill(Drill):
 
     async def _inject_all(self, fleet: DrillFleet, group: asyncio.TaskGroup) -> None:
         """Inject each fault once enough tasks are completed. Progress replaces the clock here; see `Plan`."""
-        for fault in sorted(self.plan.faults, key=lambda fault: fault.at_s):
+        assert self._project
+        for number, fault in enumerate(sorted(self.plan.faults, key=lambda fault: fault.at_s)):
             while (await fleet.call("task.count"))["completed"] < fault.at_s * LANDED_PER_S:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
+            if number % FAULTS_PER_MOVE == 0:
+                self._project.shell(MOVE_TARGET)
             await asyncio.sleep(fleet.chance.random())  # so that it hits any step of a landing
             group.create_task(fleet.inject(fault, self.progress.report))
