@@ -1,7 +1,7 @@
 """`claudebench demo`: scripted agents do a backlog on a scratch repository, with the usual accidents.
 
-The commands, the server, the hook and git are real. Each agent ends only when the demo lets it, so the order of events
-is the same in each run. At the end, the demo examines `main` with git and the check.
+The commands, the server, the hook and git are real. Agents and checks end only when the demo lets them, so the order of
+events is the same in each run. At the end, the demo examines `main` with git and the check.
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.bench.scratch_project import CLAUDEBENCH, ScratchProject
 from claudebench.bench.scripted_agent import RUN, AgentScript
+from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError
 from claudebench.testing.conditions import eventually
 from claudebench.testing.server import serve
+from claudebench.work.change import ChangeState
 
 if TYPE_CHECKING:
     import asyncio
@@ -36,7 +38,14 @@ TODO = """\
 5. Print a receipt (after: 2, 3)
 6. Write a README
 """
-FILES = {"todo.md": TODO, "prices.py": "TEA = 400\n", "test_shop.py": "from prices import TEA\nassert TEA > 0\n"}
+TESTS = """\
+import os, time
+while os.path.exists(os.environ["HOLD_CHECK"]):
+    time.sleep(0.02)
+from prices import TEA
+assert TEA > 0
+"""
+FILES = {"todo.md": TODO, "prices.py": "TEA = 400\n", "test_shop.py": TESTS}
 SCRIPT = {
     "Add a discount": AgentScript({"prices.py": "DISCOUNT = 0.1\n"}, "Added DISCOUNT."),
     "Add tax": AgentScript({"prices.py": "TAX = 0.2\n"}, "Added TAX to prices.py.", commits=True),
@@ -56,7 +65,9 @@ SCRIPT = {
         },
         "Added receipt.py.",
     ),
-    "Write a README": AgentScript({"README.md": f"A line of the run {RUN}\n"}, "Wrote README.md."),
+    "Write a README": AgentScript(
+        {"README.md": "# Shop\n"}, "Wrote README.md.", revised_files={"README.md": f"Prices are in euros ({RUN}).\n"}
+    ),
 }
 
 
@@ -87,7 +98,8 @@ class Demo:
         self._url = url
         self._show = show
         self._worker: asyncio.subprocess.Process
-        project.environment["CLAUDEBENCH_URL"] = url
+        self._hold_check = project.folder / "hold-check"  # no check ends while this file exists
+        project.environment.update(CLAUDEBENCH_URL=url, HOLD_CHECK=str(self._hold_check))
 
     async def run(self) -> dict[str, Any]:
         """Import the backlog, let the agents do it, merge their work, and return the result of `_verify_main`."""
@@ -95,17 +107,19 @@ class Demo:
         self._run_command("claudebench task import todo.md")
         await self._start_worker()
         try:
-            await self._work()
+            await self._show_mistakes()
+            await self._show_batch()
+            self._show_review()
+            await self._show_kill()
         finally:
             with suppress(ProcessLookupError):
                 self._worker.kill()
             await self._worker.wait()
-        self._run_command("claudebench review")
-        self._run_command("claudebench review merge")
+        self._run_command("claudebench review merge --yes")
         return self._verify_main()
 
-    async def _work(self) -> None:
-        """Show the five scenes in order, and wait until the worker has exited."""
+    async def _show_mistakes(self) -> None:
+        """Show a conflict, a failed check and a dangerous command."""
         await self._wait_for("journal", id="t-2")  # it has begun without the change of t-1
         self._show("\n1. Two agents change the same line. The second one gets the conflict back and resolves it.")
         await self._finish("t-1", "landed")
@@ -119,23 +133,65 @@ class Demo:
         hook = (await self._wait_for("journal", id="t-4"))["hook"]
         _require(hook.get("permissionDecision") == "deny", "the guard did not deny the command")
         self._show_event("t-4", "denied", hook["permissionDecisionReason"])
-        await self._finish("t-4", "landed")
+
+    async def _show_batch(self) -> None:
+        """Show what a dependent task receives, and let two changes queue up behind a check."""
         self._show("\n4. The receipt has waited for t-2 and t-3. Its agent starts with their code and their summaries.")
         for dependency in (await self._wait_for("journal", id="t-5"))["task"]["dependencies"]:
             self._show_event("t-5", "reads", f"{dependency['id']}: {dependency['summary']}")
-        await self._finish("t-5", "landed")
-        self._show("\n5. The worker is killed (kill -9) while the README is half written. The next one continues it.")
         await self._wait_for("journal", id="t-6")
+        self._show("\n5. Two agents finish while t-4 is being checked. Their changes share the next check.")
+        self._hold_check.touch()
+        await self._finish("t-4")
+        await self._wait_for("events", event="checking", text="t-4")
+        for task in ("t-5", "t-6"):
+            await self._finish(task)
+            await self._wait_until_queued(task)
+        self._hold_check.unlink()
+        for task in ("t-4", "t-5", "t-6"):
+            await self._finish(task, "landed")
+        _require("batch of 2" in (await self._wait_for("events", id="t-6", event="landed"))["text"], "no batch landed")
+        _require(await self._worker.wait() == 0, "the worker reports that not all tasks have landed")
+
+    def _show_review(self) -> None:
+        """Reject one change, and merge two that are not adjacent in the series."""
+        self._show("\n6. You send one change back, and merge only two of the others.")
+        self._run_command("claudebench review")
+        self._run_command('claudebench review reject t-6 "Name the currency"')
+        self._run_command("claudebench review merge t-1 t-4 --yes")
+        merged = [task for _, task in self._project.find_commits("main") if task]
+        _require(merged == ["t-1", "t-4"], "main does not have exactly the two chosen changes")
+
+    async def _show_kill(self) -> None:
+        """Kill the worker during the rejected change's revision, and let another one finish it."""
+        self._show("\n7. The worker is killed (kill -9) while the README is half revised. The next one continues it.")
+        (self._project.folder / "t-6").unlink()
+        await self._start_worker()
+        run = await self._wait_for("journal", id="t-6", is_revision=True)
+        self._show_event("t-6", "reads", run["task"]["comments"][-1]["text"])
         self._worker.kill()
         await self._worker.wait()
         self._show_event("t-6", "waits", "for the next worker")
         await self._start_worker()
+        await self._finish("t-6")
+        _require(await self._worker.wait() == 0, "the worker reports that the revision has not landed")
         await self._finish("t-6", "landed")
-        _require(await self._worker.wait() == 0, "the worker reports that not all tasks have landed")
 
     async def _start_worker(self) -> None:
-        self._show(f"\n$ claudebench work --agents 3 --check {shlex.quote(CHECK)} --until-empty -- scripted-agent")
-        self._worker = await self._project.start_worker(self._url, self._project.top, "--agents", "3", "--until-empty")
+        # Each task has its own agent. Otherwise, a repair could wait for an agent that the demo holds back.
+        self._show(f"\n$ claudebench work --agents 6 --check {shlex.quote(CHECK)} --until-empty -- scripted-agent")
+        self._worker = await self._project.start_worker(self._url, self._project.top, "--agents", "6", "--until-empty")
+
+    async def _wait_until_queued(self, task: str) -> None:
+        token_file = self._project.folder / "data" / "token"
+        async with AsyncClient(self._url, workspace=self._project.top.name, token_file=token_file) as client:
+
+            async def is_queued() -> bool:
+                return ChangeState((await client.call("change.get", id=task))["state"]) is ChangeState.QUEUED
+
+            with suppress(AssertionError):
+                await eventually(is_queued, STEP_WITHIN_S)
+            _require(await is_queued(), f"{task} does not wait for its check")
 
     async def _finish(self, task: str, *events: str) -> None:
         """Let a task's agent exit, then wait for each of the worker's events and show it."""
@@ -146,8 +202,8 @@ class Demo:
     def _show_event(self, task: str, event: str, text: str) -> None:
         self._show(fill(text, WIDTH, initial_indent=f"  {task}  {event:<14}", subsequent_indent=" " * 21))
 
-    async def _wait_for(self, name: str, **fields: str) -> dict[str, Any]:
-        """Wait for the first entry with these fields in the file `journal` or `events`, and return it.
+    async def _wait_for(self, name: str, **fields: object) -> dict[str, Any]:
+        """Wait for an entry with these fields in the file `journal` or `events`, and return the latest one.
 
         The agents write a line to `journal` for each run. `events` has the worker's JSON output.
         """
@@ -158,8 +214,8 @@ class Demo:
         with suppress(AssertionError):
             await eventually(lambda: self._worker.returncode is not None or find(), STEP_WITHIN_S)
         log = "".join((self._project.folder / file).read_text() for file in ("events", "workers.log"))
-        _require(bool(find()), f"{' '.join(fields.values())} is missing. The worker printed:\n{log}")
-        return find()[0]
+        _require(bool(find()), f"{fields} is missing. The worker printed:\n{log}")
+        return find()[-1]
 
     def _run_command(self, line: str) -> None:
         """Show a command line, run it in the scratch repository, and show its output."""
@@ -171,7 +227,8 @@ class Demo:
         """Check that `main` has one passing commit per task and all that the agents wrote. Return the demo's result."""
         project = self._project
         commits = project.find_commits("main")[1:]  # without the initial commit
-        _require([task for _, task in commits] == [f"t-{n}" for n in range(1, 7)], "main lacks one commit per task")
+        tasks = sorted(task for _, task in commits)
+        _require(tasks == [f"t-{n}" for n in range(1, 7)], "main lacks one commit per task")
         _require(all(project.passes_check(commit) for commit, _ in commits), "a commit of main fails the check")
         for run in project.read("journal"):
             for name, text in run["written"].items():

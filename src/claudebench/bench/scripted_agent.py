@@ -27,6 +27,7 @@ class AgentScript(NamedTuple):
     Args:
         files: the text that it appends to each file, unless the file has it.
         repair: the text that it replaces after a failed check, and the replacement.
+        revised_files: replaces `files` once the task has a comment, such as the reason for a rejection.
         commits: whether it commits its work.
         command: a command that it sends to the hook of Claude Code. It is never run.
         waits: whether it ends only when the file `FOLDER/ID` exists.
@@ -35,6 +36,7 @@ class AgentScript(NamedTuple):
     files: dict[str, str]
     summary: str
     repair: tuple[str, str] = ("", "")
+    revised_files: dict[str, str] | None = None
     commits: bool = False
     command: str = ""
     waits: bool = False
@@ -47,8 +49,10 @@ def main(folder: Path) -> None:
     scripts = json.loads((folder / "script.json").read_bytes())
     script = AgentScript(*scripts[task["text"]])
     feedback = task.get("feedback", {}).get("kind", "")
+    is_revision = bool(task.get("comments"))
+    files = script.revised_files if is_revision and script.revised_files else script.files
     written = {}
-    for name, text in script.files.items():
+    for name, text in files.items():
         path = Path(name)
         addition = text.replace(RUN, run)
         repaired = text.replace(*script.repair)
@@ -64,7 +68,9 @@ def main(folder: Path) -> None:
         (folder / run).replace(path)  # a kill must not leave an empty file
     record = {"id": task["id"], "run": run, "written": written, "feedback": feedback, "task": task}
     with (folder / "journal").open("a") as journal:
-        journal.write(json.dumps({**record, "hook": _send_to_hook(script.command, run)}) + "\n")
+        journal.write(
+            json.dumps({**record, "is_revision": is_revision, "hook": _send_to_hook(script.command, run)}) + "\n"
+        )
     if script.commits:
         subprocess.run("git add -A && git commit -qm wip", shell=True, check=False)  # noqa: S602, S607
     while script.waits and not (folder / task["id"]).exists():

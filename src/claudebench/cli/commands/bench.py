@@ -75,8 +75,8 @@ bench.add_command(lazy("recovery", "commands.drill", "Measure how long a failure
 def demo(json: bool) -> None:
     """Watch scripted agents turn a backlog into checked commits.
 
-    Shows a conflict, a failed check, a denied command, a dependency and a killed worker on a scratch repository. Needs
-    git and no model. Exits with 1 unless main has a passing commit for each task at the end.
+    Shows a conflict, a failed check, a denied command, a batch, a rejection, a partial merge and a killed worker on a
+    scratch repository. Needs git and no model. Exits with 1 unless main has a passing commit for each task at the end.
     """
     import asyncio
 
