@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from playwright.async_api import async_playwright, expect
 from tests.docs.newcomer import start_newcomer, write, write_test
-from tests.support.terminal import open_terminal
+from tests.support.terminal import SEQUENCE, open_terminal
 
 from claudebench.testing import eventually
 
@@ -28,6 +28,7 @@ COLUMNS = 100
 ROWS = 24
 KEY_S = 0.035
 LINE_S = 0.5
+FRAME_S = 0.45
 READ_S = 2.5
 STEP_WITHIN_S = 600.0
 PROMPT = "\x1b[32m$\x1b[0m "
@@ -42,7 +43,7 @@ SHOP = (
     "git init -q; git add .; git commit -qm 'Open the shop'",
     "claudebench init",
     "claudebench budget set --task 3usd --day 40usd",
-    "claudebench work --check 'python3 -m unittest' --until-empty",
+    "claudebench work --check 'sleep 1; python3 -m unittest' --until-empty",
     "mkdir notes",
     *(write(name, "mine") for name in (".env", "notes/ideas.md", "notes/suppliers.md")),
 )
@@ -108,8 +109,23 @@ class Recording:
         self.events.append([round(self._time_s, 3), "o", text])
         self._time_s += pause_s
 
-    async def type(self, line: str, *, line_s: float = 0.0) -> None:
-        """Run a command, and answer its question with yes. `line_s` is the time for each line of its output."""
+    def _show_frames(self, output: str) -> None:
+        """Add the output of a live screen, with a pause after each frame in which more than a timer has changed."""
+        previous = ""
+        for frame in re.split(r"(?=\r\x1b\[2K)", output):
+            content = re.sub(r"\d+ s\b|\s", "", SEQUENCE.sub("", frame))
+            self.show(frame, 0 if previous.endswith(content) else FRAME_S)
+            previous = content
+
+    def _show_lines(self, output: str) -> None:
+        """Add the output that stays on the terminal, with a pause at a question."""
+        question, mark, answer = drop_erased(output).rpartition("[y/N]: ")
+        if mark:
+            self.show(question + mark, READ_S)
+        self.show(answer, 0)
+
+    async def type(self, line: str, *, is_live: bool = False) -> None:
+        """Run a command, and answer its question with yes. `is_live` keeps what it draws and erases again."""
         for key in line:
             self.show(key, KEY_S)
         self.show("\r\n", LINE_S)
@@ -119,11 +135,8 @@ class Recording:
             if END not in terminal.output:
                 terminal.type("y\n")
                 await eventually(lambda: END in terminal.output, STEP_WITHIN_S)
-        for text in drop_erased(terminal.output).removesuffix(END).splitlines(keepends=True):
-            question, mark, answer = text.rpartition("[y/N]: ")
-            if mark:
-                self.show(question + mark, READ_S)
-            self.show(answer, line_s)
+        show_output = self._show_frames if is_live else self._show_lines
+        show_output(terminal.output.removesuffix(END))
         self.show(PROMPT, READ_S)
 
 
@@ -131,8 +144,12 @@ async def record(ada: Newcomer, shop: Path) -> str:
     """Do a backlog, merge it and undo an accident. Return the recording."""
     recording = Recording(ada, shop)
     await recording.type("claudebench task import todo.md")
-    await recording.type("claudebench work --agents 3 --until-empty", line_s=LINE_S)
-    await recording.type("claudebench review merge")
+    await recording.type("claudebench work --agents 3 --until-empty", is_live=True)
+    recording.show(CLEAR + PROMPT, LINE_S)
+    await recording.type("claudebench review")
+    await recording.type("claudebench review merge t-1 t-3")
+    code, printed = await ada.type("claudebench review merge --yes", shop)  # the rest, for the dashboard
+    assert not code, printed
     recording.show(CLEAR + PROMPT, LINE_S)
     await recording.type("claude -p 'Tidy up'")
     code, listed = await ada.type("claudebench undo --json", shop)
