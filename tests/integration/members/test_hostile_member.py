@@ -11,7 +11,7 @@ from tests.integration.agent_sessions import AgentSession
 
 from claudebench.testing.conditions import eventually
 from claudebench.work.model import RoundState
-from claudebench.work.runner import _read_task
+from claudebench.work.runner.agent_runs import _read_task
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
-from tests.integration.work.test_work_command import Backlog
+from tests.integration.work.backlog import Backlog
 
 from claudebench.testing import eventually, serve
 from claudebench.testing.server import isolated_environment

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import pty
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.command_line import run_command
-from tests.integration.repositories import commit_files, git, scratch_repository
+from tests.integration.repositories import commit_files, git
+from tests.integration.work.backlog import CHECK
 
 from claudebench.cli.commands.worker import work
 from claudebench.cli.screen.worker_display import WorkerDisplay
@@ -22,74 +22,16 @@ from claudebench.testing import eventually
 from claudebench.testing.server import isolated_environment
 from claudebench.work.model import LANDED
 from claudebench.work.programs.program import Program
-from claudebench.work.review.items import read_item
 from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from tests.integration.work.backlog import Backlog
 
-    from claudebench.testing import RawClient, Server
+    from claudebench.testing import Server
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
-CHECK = "if [ -e bad ]; then echo 'bad is there'; exit 1; fi"
-# The description of a task is the script of its agent. `again` is true after feedback.
-AGENT = f"""
-cat > "$HOME/$CLAUDEBENCH_TASK.json"; echo "$CLAUDEBENCH_TASK" >> "$HOME/runs"
-again() {{ grep -q '"feedback":' "$HOME/$CLAUDEBENCH_TASK.json"; }}
-report() {{ "{sys.executable}" -m claudebench task finish "$@" > /dev/null; }}
-eval "$1"
-"""
-
-
-class Backlog:
-    """A repository, and the workspace with its tasks."""
-
-    def __init__(self, home: Path, server: Server, client: RawClient) -> None:
-        self.home = home
-        self.client = client
-        self.shop = scratch_repository(home / "shop", {"list": "start\n"})
-        self.address = ("--url", server.url, "--workspace", client.path.split("/")[2])
-        self.variables = {"HOME": str(home), "XDG_CONFIG_HOME": str(home / "config")}
-        self.program = ("--", "sh", str(home / "agent.sh"), "{description}")
-        self.events: list[dict[str, Any]] = []
-        (home / "agent.sh").write_text(AGENT)
-
-    async def add(self, script: str, **fields: Any) -> None:
-        """Create a task."""
-        await self.client.call("task.create", text="Change the shop", description=script, **fields)
-
-    async def work(self, *options: str, check: str = CHECK) -> int:
-        """Do all tasks, and return the exit code."""
-        words = ("work", "--until-empty", "--json", "--check", check, *self.address, *options, *self.program)
-        result = await run_command(self.shop, *words, environment=self.variables)
-        assert "Traceback" not in result.err, result.err
-        self.events = [json.loads(line) for line in result.out.splitlines()]
-        return result.code
-
-    async def get(self, id_: str) -> dict[str, Any]:
-        """Return a task."""
-        return dict(await self.client.call("task.get", id=id_))
-
-    def received(self, id_: str) -> dict[str, Any]:
-        """Return what the last run of an agent read."""
-        return dict(json.loads((self.home / f"{id_}.json").read_text()))
-
-    @property
-    def runs(self) -> list[str]:
-        """The task of each run of an agent."""
-        return (self.home / "runs").read_text().split() if (self.home / "runs").exists() else []
-
-    @property
-    def landed(self) -> list[str]:
-        """The task of each landed commit, oldest first."""
-        return git(self.shop, "log", "--reverse", "--format=%(trailers:key=Task,valueonly)", LANDED).split()
-
-
-@pytest.fixture
-def backlog(tmp_path: Path, shared: Server, asking: RawClient) -> Backlog:
-    return Backlog(tmp_path, shared, asking)
 
 
 async def test_a_dependent_task_begins_at_the_landed_work(backlog: Backlog) -> None:
@@ -158,7 +100,7 @@ async def test_only_a_change_completes_a_task(backlog: Backlog, shared: Server) 
     assert (unchanged["question"]["kind"], unchanged["question"]["text"]) == ("no change", "This cannot be done")
     assert (asking["question"]["text"], asking["attempts"]) == ("Colour?", 0)
     assert (failed["status"], failed["error"]) == ("failed", "The API is gone")
-    assert (backlog.landed, failed["metadata"]["change"]["fileCount"]) == ([], 1)
+    assert (backlog.landed, (await backlog.change("t-3"))["details"]["fileCount"]) == ([], 1)
 
     async with shared.client(workspace=backlog.address[-1], token=shared.operator_token) as person:
         await person.call("task.answer", id="t-1", accept=True)
@@ -174,7 +116,7 @@ async def test_a_red_target_blames_no_task(backlog: Backlog) -> None:
 
     assert await backlog.work(check=check) == 1
 
-    (pause,) = [each["text"] for each in backlog.events if each["event"] == "paused"]
+    (pause,) = backlog.texts("paused")
     task = await backlog.get("t-1")
     assert "without any new change" in pause
     assert (task["status"], task["attempts"], task.get("releases", 0)) == ("pending", 0, 0)
@@ -215,13 +157,13 @@ async def test_a_task_that_is_cancelled_during_its_check_does_not_land(backlog: 
 
 
 async def test_a_split_outlasts_a_repair(backlog: Backlog) -> None:
-    """The agent that repairs the first part need not split again. Without its parts, the task is not completed."""
+    """The agent that repairs the first part need not split again."""
     parts = """--parts '{"text": "Two"}' --parts '{"text": "Three"}'"""
     await backlog.add(f"if again; then mv bad good; else touch bad; report split One {parts}; fi")
 
-    await backlog.work()
+    assert await backlog.work() == 0
 
-    assert (backlog.landed, (await backlog.get("t-1")).get("openDependencies")) == (["t-1"], ["t-2", "t-3"])
+    assert backlog.landed == ["t-1", "t-2", "t-3"]
 
 
 async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(backlog: Backlog) -> None:
@@ -236,11 +178,10 @@ async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(ba
     await backlog.client.call("task.retry", id="t-1")
     await backlog.client.call("task.cancel", id="t-1")
 
-    words = ("review", "reject", "t-1", "Wrong", *backlog.address)
-    assert (await run_command(backlog.shop, *words, environment=backlog.variables)).code == 0
+    assert (await backlog.review("reject", "t-1", "Wrong")).code == 0
     await backlog.work()
 
-    assert backlog.runs == ["t-1", "t-1"]
+    assert (backlog.runs, backlog.read("new")) == (["t-1", "t-1"], "run\nrun")
 
 
 async def test_review_shows_a_task_that_its_program_has_completed(backlog: Backlog) -> None:
@@ -248,9 +189,8 @@ async def test_review_shows_a_task_that_its_program_has_completed(backlog: Backl
     await backlog.add(f'touch new; "{sys.executable}" -m claudebench task complete t-1')
     await backlog.work()
 
-    item = read_item(await backlog.get("t-1"))
-
-    assert (backlog.landed, item.group, item.commands) == ([], "missing", ["task retry t-1"])
+    assert backlog.landed == []
+    assert "task retry t-1" in (await backlog.review()).out
 
 
 async def test_work_without_a_hook_does_not_land(
@@ -334,7 +274,7 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     later = await run_command(backlog.shop, *words, environment=backlog.variables)
 
     assert (later.code, backlog.landed) == (0, ["t-1"])
-    assert (await backlog.get("t-1"))["metadata"]["change"]["check"]["command"] == "test -e list"
+    assert (await backlog.change("t-1"))["details"]["check"]["command"] == "test -e list"
 
 
 async def test_agents_work_only_for_their_repository(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,17 +5,28 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from claudebench.work.model import RoundState
-from claudebench.work.prompts import SUMMARY, describe_conflict, write_prompt
+from claudebench.work.change import ChangeRecord
+from claudebench.work.model import CheckResult
+from claudebench.work.prompts import (
+    SLOW_CHECK_S,
+    SUMMARY,
+    describe_check,
+    describe_conflict,
+    describe_failure,
+    write_prompt,
+)
 
 TASK = {"id": "t-2", "text": "Add a docstring", "metadata": {}, "dependencies": []}
-WORKTREE: Any = SimpleNamespace(state=RoundState(), base="0" * 40)
+WORKTREE: Any = SimpleNamespace(is_new=True, base="0" * 40, stale_manifests=[])
+CHANGE = ChangeRecord(id="0" * 12)
 
 
 def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
     """A new conversation gets them in any round. Both are asked last for a summary of the whole change."""
     task = {**TASK, "feedback": describe_conflict(["a.py"], has_markers_left=True)}
-    new, resumed = (write_prompt(task, WORKTREE, "make test", is_resumed=each) for each in (False, True))
+    rule = describe_check("make test", usual_s=1)
+    new = write_prompt(task, CHANGE, WORKTREE, rule)
+    resumed = write_prompt(task, CHANGE, WORKTREE, rule, is_resumed=True)
 
     assert ("`make test`" in new, "`make test`" in resumed) == (True, False)
     assert all("markers are still in it" in each and each.endswith(SUMMARY) for each in (new, resumed))
@@ -25,4 +36,24 @@ def test_a_part_reads_the_task_that_was_split() -> None:
     """The user wrote the requirements there, and the text of a part is short."""
     parent = {"id": "t-1", "text": "Document everything", "description": "In British English."}
 
-    assert "t-1: Document everything\nIn British English." in write_prompt({**TASK, "parent": parent}, WORKTREE, "")
+    prompt = write_prompt({**TASK, "parent": parent}, CHANGE, WORKTREE, "")
+
+    assert "t-1: Document everything\nIn British English." in prompt
+
+
+def test_the_agent_runs_the_whole_check_only_if_it_is_quick() -> None:
+    """With a slow check it runs the affected tests, and without a check its own."""
+    assert "Run it yourself" in describe_check("make test", SLOW_CHECK_S - 1)
+    assert "run only the tests" in describe_check("make test", SLOW_CHECK_S)
+    assert "No check runs" in describe_check("", 0)
+
+
+def test_a_conflict_does_not_hide_a_failed_check() -> None:
+    """Newer work can conflict before the agent has read the failure, and one run must repair both."""
+    feedback = describe_failure(CheckResult("failed", "make test", output="1 failed"))
+
+    feedback = describe_conflict(["a.py"], earlier=feedback)
+
+    assert "a.py" in feedback["text"]
+    assert "`make test` fails" in feedback["text"]
+    assert feedback["output"] == "1 failed"

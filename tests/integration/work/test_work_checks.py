@@ -1,0 +1,109 @@
+"""`claudebench work` with checks that are flaky, slow, interrupted, or that fail on the target."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import psutil
+import pytest
+from tests.integration.repositories import commit_files
+from tests.integration.work.backlog import HELD_CHECK
+
+from claudebench.testing import eventually
+
+if TYPE_CHECKING:
+    from tests.integration.work.backlog import Backlog
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+@pytest.mark.parametrize(("condition", "event"), [("true", "ready"), ("[ -e new ]", "landed")])
+async def test_one_flaky_failure_is_only_reported(backlog: Backlog, condition: str, event: str) -> None:
+    """At the start or on a change, it neither ends the run nor costs a run of an agent."""
+    await backlog.add("touch new")
+
+    assert await backlog.work(check=f"if {condition} && mkdir ~/flaked; then exit 1; fi") == 0
+
+    assert (backlog.landed, backlog.runs) == (["t-1"], ["t-1"])
+    assert "at the second try" in backlog.texts(event)[0]
+
+
+async def test_with_a_slow_check_the_agent_runs_only_affected_tests(backlog: Backlog) -> None:
+    """The check at the worker's start is measured, so this holds for the first prompt."""
+    backlog.constants["claudebench.work.prompts.SLOW_CHECK_S"] = 0.1
+    await backlog.add("touch new")
+
+    await backlog.work(check="sleep 0.2")
+
+    assert "run only the tests that your change affects" in backlog.prompt("t-1")
+
+
+async def test_a_red_target_is_repaired_by_the_named_task(backlog: Backlog) -> None:
+    """The pause names `--repair`, and with it other tasks start only from the repaired work."""
+    commit_files(backlog.shop, {"bad": ""})
+    await backlog.add("ls > seen")
+    await backlog.add("rm bad")
+    assert await backlog.work() == 1
+    assert "claudebench work --repair" in backlog.texts("paused")[0]
+
+    assert await backlog.work("--agents", "2", "--repair", "t-2") == 0
+
+    assert backlog.landed == backlog.runs == ["t-2", "t-1"]
+    assert "bad" not in backlog.read("seen")
+    assert (await backlog.get("t-2"))["result"]["check"] == "passed"
+
+
+async def test_a_red_target_is_repaired_by_a_new_task(backlog: Backlog) -> None:
+    """Its agent reads the check output, landed work stays, and the unmerged fix is enough for later runs."""
+    await backlog.add("touch earlier")
+    await backlog.work()
+    commit_files(backlog.shop, {"bad": ""})
+    backlog.program = (*backlog.program[:-1], "rm -f bad; touch $task")
+    await backlog.add("")
+
+    assert await backlog.work("--agents", "2", "--repair") == 0
+    assert await backlog.work("--repair") == 0
+
+    assert backlog.landed == backlog.runs == ["t-1", "t-3", "t-2"]
+    assert backlog.received("t-3")["description"].rstrip().endswith("bad is there")
+
+
+async def test_a_failed_repair_of_the_target_pauses(backlog: Backlog) -> None:
+    """No other task starts on the target, which is still red."""
+    commit_files(backlog.shop, {"bad": ""})
+    await backlog.add("touch new")
+    await backlog.add("echo try >> list")
+
+    assert await backlog.work("--agents", "2", "--repair", "t-2") == 1
+
+    assert (backlog.landed, backlog.runs) == ([], ["t-2"] * 3)
+    assert "without any new change" in backlog.texts("paused")[0]
+    assert len(backlog.texts("started")) == 1
+
+
+async def test_a_stopping_worker_lands_the_change_in_its_check(backlog: Backlog) -> None:
+    """After SIGTERM the check may finish, but no further task starts."""
+    await backlog.add("touch slow")
+    await backlog.add("touch new")
+
+    async with backlog.working(check=HELD_CHECK) as worker:
+        await backlog.wait_for_file("checking")
+        worker.terminate()
+        backlog.release()
+
+    assert backlog.landed == backlog.runs == ["t-1"]
+
+
+async def test_a_check_that_outlasts_the_stop_is_ended(backlog: Backlog) -> None:
+    """That is no failure of the change, which the next worker lands without an agent."""
+    backlog.constants["claudebench.work.run.STOP_WITHIN_S"] = 0
+    await backlog.add("touch slow")
+
+    async with backlog.working(check=HELD_CHECK) as worker:
+        check_pid = int(await eventually((backlog.home / "checking").read_text))
+        worker.terminate()
+
+    assert not psutil.pid_exists(check_pid)
+    assert (backlog.landed, (await backlog.get("t-1"))["attempts"]) == ([], 0)
+    assert await backlog.work() == 0
+    assert backlog.landed == backlog.runs == ["t-1"]

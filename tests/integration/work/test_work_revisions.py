@@ -1,0 +1,187 @@
+"""What `claudebench work` does with a change that is rejected, dropped or evicted."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.integration.repositories import commit_files, git
+from tests.integration.work.backlog import HELD_CHECK
+
+if TYPE_CHECKING:
+    from tests.integration.work.backlog import Backlog
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+LEAVE_REPOSITORY = "git init -q notes; touch notes/idea"  # it cannot land, so the worktree is kept
+SPLIT = """report split Begun --parts '{"text": "Two"}' --parts '{"text": "Three"}'"""
+
+
+async def test_a_rejection_resumes_the_conversation(backlog: Backlog) -> None:
+    """The agent reads the reason and edits on top of newer work, and the correction is folded into its commit."""
+    await backlog.add("if rejected && [ -e newer ]; then mv draft final; else echo text > draft; fi")
+    await backlog.add("touch newer")
+    await backlog.work()
+    await backlog.reject("t-1")
+
+    assert await backlog.work() == 0
+
+    assert (backlog.landed, backlog.files) == (["t-1", "t-2"], ["final", "list", "newer"])
+    assert backlog.count_conversations("t-1") == 1
+    assert "Use another name" in backlog.prompt("t-1")
+
+
+async def test_an_eviction_costs_a_run_only_for_the_conflict(backlog: Backlog) -> None:
+    """The agent resumes its conversation with its work restored, and the dependant is replayed without one."""
+    await backlog.add("if again; then keep_both_sides list; else echo mine > list; touch api; fi")
+    await backlog.add("touch client; echo 'Added the client'", dependsOn=["t-1"])
+    await backlog.work()
+    commit_files(backlog.shop, {"list": "theirs\n"})
+
+    assert await backlog.work("--agents", "2") == 0
+
+    assert len(backlog.texts("evicted")) == 2
+    assert (backlog.files, backlog.read("list")) == (["api", "client", "list"], "mine\ntheirs")
+    assert (backlog.runs, backlog.count_conversations("t-1")) == (["t-1", "t-2", "t-1"], 1)
+    assert (await backlog.get("t-2"))["result"]["summary"] == "Added the client"
+
+
+async def test_a_rejected_change_that_is_evicted_is_revised_in_one_run(backlog: Backlog) -> None:
+    """Its agent gets the reason together with the conflict."""
+    await backlog.add("if rejected && again; then keep_both_sides list; else echo mine > list; fi")
+    await backlog.work()
+    await backlog.reject("t-1")
+    commit_files(backlog.shop, {"list": "theirs\n"})
+
+    assert await backlog.work() == 0
+
+    assert (backlog.read("list"), backlog.runs) == ("mine\ntheirs", ["t-1", "t-1"])
+
+
+async def add_unfinished_changes(backlog: Backlog) -> None:
+    """Create three tasks that stop on their way: in `HELD_CHECK`, waiting for it, and with a running agent."""
+    for first_run in ("touch slow", "wait_until [ -e ~/checking ]", "touch ~/writing; sleep 600"):
+        await backlog.add(f"if rejected; then mv $task.draft $task; else echo $task > $task.draft; {first_run}; fi")
+
+
+async def test_a_rejection_reaches_a_change_that_has_not_landed(backlog: Backlog) -> None:
+    """Whether it is being checked, waits or is being written, only its revision lands."""
+    await add_unfinished_changes(backlog)
+
+    async with backlog.working("--agents", "3", check=HELD_CHECK):
+        await backlog.wait_for_state("t-2", "queued")
+        await backlog.wait_for_file("writing")
+        for task_id in ("t-1", "t-2", "t-3"):
+            await backlog.reject(task_id)
+        backlog.release()
+
+    assert backlog.files == ["list", "slow", "t-1", "t-2", "t-3"]
+    assert len(backlog.runs) == 6
+
+
+async def test_a_drop_reaches_a_change_that_has_not_landed(backlog: Backlog) -> None:
+    """Whether it is being checked, waits or is being written, it stays on its task's branch."""
+    await add_unfinished_changes(backlog)
+
+    async with backlog.working("--agents", "3", check=HELD_CHECK):
+        await backlog.wait_for_state("t-2", "queued")
+        await backlog.wait_for_file("writing")
+        await backlog.add("touch wanted")
+        for task_id in ("t-1", "t-2", "t-3"):
+            await backlog.decide("change.drop", task_id)
+        backlog.release()
+
+    assert backlog.files == ["list", "wanted"]
+    for task_id in ("t-1", "t-2", "t-3"):
+        branch = (await backlog.get(task_id))["metadata"]["worktree"]["branch"]
+        assert git(backlog.shop, "show", f"{branch}:{task_id}.draft") == task_id
+
+
+async def test_an_old_worktree_cannot_bring_dropped_work_back(backlog: Backlog) -> None:
+    """A task that began on top of the dropped change lands without it, also after its own commit and a repair."""
+    await backlog.add("echo key > secret")
+    first_run = "touch bad; git add bad; git commit -qm Begin; wait_until [ -e ~/go ]"
+    await backlog.add(f"if again; then mv bad good; else {first_run}; fi")
+
+    async with backlog.working():
+        await backlog.wait_for_file("t-2.json")
+        await backlog.decide("change.drop", "t-1")
+        backlog.release()
+
+    assert (backlog.landed, backlog.files) == (["t-2"], ["good", "list"])
+
+
+async def test_a_kept_worktree_does_not_conflict_with_its_own_change(backlog: Backlog) -> None:
+    """After a rejection it has the newest work, even if that has rewritten the change's lines."""
+    await backlog.add(f"if rejected; then cp list seen; else echo one > list; {LEAVE_REPOSITORY}; fi")
+    await backlog.add("echo two > list")
+    await backlog.work()
+    assert backlog.texts("kept")
+    await backlog.reject("t-1")
+
+    assert await backlog.work() == 0
+
+    assert (backlog.read("seen"), backlog.runs) == ("two", ["t-1", "t-2", "t-1"])
+    assert "notes" in backlog.texts("kept")[0]
+
+
+async def test_a_kept_worktree_does_not_bring_its_dropped_change_back(backlog: Backlog) -> None:
+    """A retry of the task starts without it, as the prompt states."""
+    await backlog.add(f"if started 2; then touch better; else echo key > secret; {LEAVE_REPOSITORY}; fi")
+    await backlog.work()
+    await backlog.decide("change.drop", "t-1")
+    await backlog.decide("task.retry", "t-1")
+
+    assert await backlog.work() == 0
+
+    assert backlog.files == ["better", "list"]
+    assert "it is not in this directory" in backlog.prompt("t-1")
+
+
+async def test_a_retry_after_a_drop_starts_without_the_unfinished_revision(backlog: Backlog) -> None:
+    """That revision builds on the dropped change, so it is moved to a backup branch."""
+    revise = "echo more >> secret; report failed Stuck"
+    await backlog.add(f"if started 3; then touch better; elif rejected; then {revise}; else echo key > secret; fi")
+    await backlog.work()
+    await backlog.reject("t-1")
+    await backlog.work()
+    await backlog.decide("change.drop", "t-1")
+    await backlog.decide("task.retry", "t-1")
+
+    assert await backlog.work() == 0
+
+    assert backlog.files == ["better", "list"]
+    assert git(backlog.shop, "show", git(backlog.shop, "rev-parse", "--branches=*-kept-*") + ":secret") == "key\nmore"
+
+
+async def test_a_split_task_revises_its_own_change(backlog: Backlog) -> None:
+    """After a rejection, its parts are neither created nor run again."""
+    await backlog.add(f"if rejected; then mv draft final; else touch draft; {SPLIT}; fi")
+    await backlog.work()
+    await backlog.reject("t-1")
+
+    assert await backlog.work() == 0
+
+    assert (backlog.files, backlog.runs) == (["final", "list", "t-2", "t-3"], ["t-1", "t-2", "t-3", "t-1"])
+
+
+async def test_the_evicted_change_of_a_split_task_returns(backlog: Backlog) -> None:
+    """Its agent repairs it, and its parts are neither created nor run again."""
+    await backlog.add(f"if again; then keep_both_sides list; else echo mine > list; touch api; {SPLIT}; fi")
+    await backlog.work()
+    commit_files(backlog.shop, {"list": "theirs\n"})
+
+    assert await backlog.work() == 0
+
+    assert (backlog.files, backlog.runs) == (["api", "list", "t-2", "t-3"], ["t-1", "t-2", "t-3", "t-1"])
+
+
+async def test_a_task_that_is_only_split_needs_no_review(backlog: Backlog) -> None:
+    """It is completed with its parts, without another run, and its dependants build on the parts' changes."""
+    await backlog.add(SPLIT)
+    await backlog.add("", dependsOn=["t-1"])
+
+    assert await backlog.work() == 0
+
+    assert backlog.runs == ["t-1", "t-3", "t-4", "t-2"]
+    assert sorted((await backlog.change("t-2"))["dependsOn"]) == ["t-1", "t-3", "t-4"]
+    assert "t-1" not in (await backlog.review()).out
