@@ -68,6 +68,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         feedback: why the change came back; empty if it has not.
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
         revision: the revision that was last submitted from this worktree.
+        submitted: that revision's snapshot commit, while it is queued or has landed.
+        dropped_revision: the latest dropped revision whose work has been taken out of this worktree.
     """
 
     phase: RoundPhase = RoundPhase.WRITE
@@ -79,6 +81,8 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     feedback: Feedback = {}
     failures: int = 0
     revision: int = 0
+    submitted: str = ""
+    dropped_revision: int = 0
 
 
 class Snapshot(NamedTuple):

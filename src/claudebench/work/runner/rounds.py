@@ -59,6 +59,7 @@ class TaskRounds:
         Raises:
             Exception: any other outcome, as `TaskLoop` expects it.
         """
+        await self._exclude_old_work()
         await self._resume()
         for _ in range(SUBMISSIONS_MAX):
             async with AsyncExitStack() as repair_turn:
@@ -81,6 +82,19 @@ class TaskRounds:
     def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
         self._state.phase = phase
         self._state.feedback = feedback or {}
+        self._worktree.save_state()
+
+    async def _exclude_old_work(self) -> None:
+        """Keep work that has landed or was dropped from being applied again, if its worktree has outlived it."""
+        state = self._state
+        change = self._attempt.change
+        if state.submitted and state.revision == change.landed_revision:
+            self._worktree.exclude(state.submitted)
+        if state.dropped_revision < change.dropped_revision:
+            await self._worktree.discard()
+            state.dropped_revision = change.dropped_revision
+            state.feedback = {}
+        state.submitted = ""
         self._worktree.save_state()
 
     async def _resume(self) -> None:
@@ -168,6 +182,7 @@ class TaskRounds:
         attempt = self._attempt
         revision = max(attempt.change.revision, self._state.revision) + 1
         self._state.revision = revision
+        self._state.submitted = snapshot.commit
         self._worktree.save_state()
         if snapshot.commit == snapshot.base:
             return LandingVerdict("unchanged")
@@ -196,6 +211,7 @@ class TaskRounds:
         """Act on the verdict about a revision that has not landed."""
         check = verdict.check
         self._contested = ()
+        self._state.submitted = ""
         match verdict.kind:
             case "withdrawn":
                 raise TaskInterrupted("the task was cancelled or has another worker")

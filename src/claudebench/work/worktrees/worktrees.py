@@ -155,6 +155,17 @@ class Worktree:
         await self._set_up(tip, commit)
         return conflicts
 
+    def exclude(self, commit: str) -> None:
+        """Stop counting a snapshot's content as work. The next `update` takes along only what was changed since."""
+        self._files.save(base=commit, conflicts=[])
+
+    async def discard(self) -> None:
+        """Save the work on a backup branch, and `exclude` it."""
+        snapshot = await self._save_work()
+        if snapshot.commit != snapshot.base:
+            await self._back_up(snapshot.commit)
+            self.exclude(snapshot.commit)
+
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
         return [path for path in self._files.record.conflicts if self._files.has_markers(path)]
