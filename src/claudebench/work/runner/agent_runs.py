@@ -58,7 +58,8 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> str:
 async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
     """Return the tasks whose changes this task builds on.
 
-    These are its dependencies. A dependency that was split, or has no commit, also stands for its own dependencies.
+    These are its dependencies. One that was split also stands for its parts, and one without a commit for its own
+    dependencies.
     """
     task_ids = list(attempt.job.task["dependsOn"])
     for task_id in task_ids:  # the list grows during the loop
@@ -68,8 +69,11 @@ async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
             task = await attempt.programs.call("task.get", id=task_id)
             result = task.get("result")
             has_commit = isinstance(result, dict) and "commit" in result
-            if task.get("isSplit") or not has_commit:
-                task_ids += [other for other in task["dependsOn"] if other not in task_ids]
+            indirect = [] if has_commit else task["dependsOn"]
+            if task.get("isSplit"):
+                parts = await attempt.programs.call("task.list", parentId=task_id, limit=PREREQUISITES_MAX)
+                indirect += [part["id"] for part in parts["tasks"]]
+            task_ids += [other for other in indirect if other not in task_ids]
     return task_ids[:PREREQUISITES_MAX]
 
 
