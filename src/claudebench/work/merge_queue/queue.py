@@ -96,7 +96,8 @@ class MergeQueue:
         """Return the series without waiting for the turn. `SeriesReader.read` describes the arguments."""
         async with self._publishing:
             view = await self._reader.read(strict=strict, target=target)
-        self.checks.published_digest = view.series.passed
+        if self.project.remote:  # otherwise only this clone runs checks, and needs nobody's word for them
+            self.checks.published_digest = view.series.passed
         return view
 
     async def is_up_to_date(self, view: SeriesView) -> bool:
