@@ -29,7 +29,7 @@ SCRIPT = {
 }
 VARIES = re.compile(
     r"(· )?[\d.]+ [kM]\+? tokens,? +(about|under) \$[\d.+]+|(· )?\b(claude|codex)\b(-\d+| (under )?\$[\d.+]+)?"
-    r"|c-\d+|\d+ (s|min)\b|server (started|running)"
+    r"|c-\d+|\(\d+ s\)|\d+ (s|min)\b|server (started|running)"
 )
 
 
