@@ -7,9 +7,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
-from tests.integration.repositories import commit_files, scratch_repository
-from tests.integration.work.merge_queue.landing_shop import LINES, Shop, open_shop
+from tests.integration.repositories import commit_files, git, scratch_repository
+from tests.integration.work.merge_queue.landing_shop import LINES
 
+from claudebench.work.git import Git
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.queue import OPTIONS
 from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, CodeChange, FileChange
 
 if TYPE_CHECKING:
@@ -21,17 +24,18 @@ TWO = "def test_two():\n    assert two\n"
 
 
 @pytest.fixture
-async def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shop:
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
-    return await open_shop(scratch_repository(tmp_path / "shop"))
+    return scratch_repository(tmp_path / "shop")
 
 
-async def describe(shop: Shop, files: Mapping[str, tuple[str | None, str | None]]) -> CodeChange:
-    base = commit_files(shop.path, {name: old for name, (old, _) in files.items() if old is not None})
-    return await shop.branch.describe(commit_files(shop.path, {name: new for name, (_, new) in files.items()}), base)
+async def describe(repository: Path, files: Mapping[str, tuple[str | None, str | None]]) -> CodeChange:
+    base = commit_files(repository, {name: old for name, (old, _) in files.items() if old is not None})
+    commit = commit_files(repository, {name: new for name, (_, new) in files.items()})
+    return await describe_change(Git(repository, OPTIONS), [(base, commit)])
 
 
-async def test_warnings(shop: Shop) -> None:
+async def test_warnings(repository: Path) -> None:
     """Deleted and skipped tests of several languages, CI files and settings of the check are pointed out."""
     files = {
         ".github/workflows/ci.yml": ("on: push\n", "on: never\n"),
@@ -47,7 +51,7 @@ async def test_warnings(shop: Shop) -> None:
         "tests/conftest.py": (None, "collect_ignore = ['test_x.py']\n"),
         "tests/test_x.py": (ONE + TWO, f"@pytest.mark.skipif(True)\n{ONE}"),
     }
-    assert (await describe(shop, files)).warnings == [
+    assert (await describe(repository, files)).warnings == [
         "The CI file .github/workflows/ci.yml is changed.",
         "1 new line skips tests in a_test.go.",
         "1 new line skips tests in b.test.js.",
@@ -63,7 +67,7 @@ async def test_warnings(shop: Shop) -> None:
     ]
 
 
-async def test_ordinary_changes_have_no_warning(shop: Shop) -> None:
+async def test_ordinary_changes_have_no_warning(repository: Path) -> None:
     """Moved, renamed and new tests, and new dependencies, are not pointed out."""
     files = {
         "tests/test_from.py": (LINES + ONE, LINES),
@@ -72,13 +76,13 @@ async def test_ordinary_changes_have_no_warning(shop: Shop) -> None:
         "tests/test_new.py": (None, f"@pytest.mark.skipif(WINDOWS)\n{TWO}"),
         "pyproject.toml": ("dependencies = []\n", "dependencies = ['pytest']\n"),
     }
-    assert (await describe(shop, files)).warnings == []
+    assert (await describe(repository, files)).warnings == []
 
 
-async def test_a_hostile_change_is_bounded(shop: Shop) -> None:
-    """A huge change with binary files and odd names fits into the metadata, and runs no program of the settings."""
-    shop.git("config", "diff.external", "touch ran")
-    shop.git("config", "diff.x.textconv", "touch ran")
+async def test_a_hostile_change_is_bounded(repository: Path) -> None:
+    """A huge change with binary files and odd names has a bounded description, and runs no program of the settings."""
+    git(repository, "config", "diff.external", "touch ran")
+    git(repository, "config", "diff.x.textconv", "touch ran")
     files: dict[str, tuple[str | None, str | None]] = {
         ".gitattributes": ("* diff=x\n", "* diff=x\n"),
         "a\udcff\n\tb": (None, "odd\n"),
@@ -86,9 +90,9 @@ async def test_a_hostile_change_is_bounded(shop: Shop) -> None:
         **{f"huge-{number}": (None, f"{number}{'ü' * 400_000}\n") for number in range(3)},
         **{f"{'long/' * 40}{number}/conftest.py": (None, "") for number in range(60)},
     }
-    change = await describe(shop, files)
+    change = await describe(repository, files)
     assert change.files[:2] == [FileChange("a?\n\tb", 1, 0), FileChange("binary", 0, 0)]
     assert (change.file_count, change.added, change.is_diff_cut, len(change.warnings)) == (65, 4, True, 12)
     assert "too large" in change.warnings[0]
     assert len(msgspec.json.encode(change)) < DIFF_BYTES_MAX + FILES_BYTES_MAX + 4000
-    assert not (shop.path / "ran").exists()
+    assert not (repository / "ran").exists()

@@ -1,18 +1,21 @@
-"""A change lands as one checked commit, once."""
+"""A change lands as one checked commit, once, whatever else happens to the landing branch."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
-from claudebench.work.merge_queue.branch import MergeQueue
-from tests.integration.repositories import git, scratch_repository
-from tests.integration.work.merge_queue.landing_shop import FILES, Shop, edited, open_clones, open_shop, task
+from tests.integration.repositories import commit_files
+from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited, open_shop, write_script
 
-from claudebench.errors import NotFound
+from claudebench.errors import Stale
 from claudebench.machine.project import Project
+from claudebench.work.merge_queue.batches import BatchLander
+from claudebench.work.merge_queue.history import write_message
+from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -21,140 +24,187 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-@pytest.fixture
-async def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shop:
-    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
-    return await open_shop(scratch_repository(tmp_path / "shop", FILES))
-
-
-def write_script(path: Path, text: str) -> str:
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-    return str(path)
-
-
 async def test_changes_land_as_checked_commits(shop: Shop) -> None:
     """Each change is one commit of the user on top of the last, and only that commit is checked."""
-    start = await shop.branch.tip()
-    first = await shop.land(1, edited(l1="one"))
-    second = await shop.land(2, edited(l9="nine"), start)
-    commits = [first.change.commit, second.change.commit]
-    assert shop.checked == [start, *commits]
+    start = await shop.queue.tip()
+    commits = [await shop.land("t-1", edited(l1="one")), await shop.land("t-2", edited(l9="nine"), start)]
+    assert shop.checked_commits == [start, *commits]
     assert shop.git("rev-list", "--reverse", f"main..{LANDED}").split() == commits
-    assert shop.read("a.txt") == edited(l1="one", l9="nine")["a.txt"]
-    assert shop.git("log", "-1", "--format=%an|%s|%(trailers:key=Task)", LANDED) == "dev|Task number 2|Task: t-2"
-    described = await shop.branch.describe(commits[1])
-    assert (described.summary, described.check.state, described.check.command) == ("Summary.", "passed", "make test")
-    assert (described.commit, described.files) == (commits[1], second.change.files)
-    assert await shop.pending() == ["t-1", "t-2"]
-    assert (await shop.land(3, edited(l1="other"), start)).conflicts == ["a.txt"]
-    assert (await shop.land(3, edited(l1="one"), start)).state == "unchanged"
+    assert shop.has(edited(l1="one", l9="nine"))
+    change = await shop.change("t-2")
+    assert shop.git("log", "-1", "--format=%an|%(trailers)", LANDED) == f"dev|Task: t-2\nTask-Change: {change.id}.1"
+    assert change.details
+    assert (change.details.summary, change.details.check.state, change.details.added) == ("Summary.", "passed", 1)
     assert shop.git("status", "--porcelain") == ""
 
 
-async def test_the_real_check_and_none(shop: Shop) -> None:
-    """The check sees the files of the commit, and without a check a change is recorded as unchecked."""
-    branch = MergeQueue(Worktrees(shop.checkout, Project(target="main", check="! cat red")))
-    failed = await branch.land(task(1), await shop.snapshot({"red": "boom"}), "")
-    assert (failed.state, failed.change.check.output) == ("check failed", "boom")
-    branch = MergeQueue(Worktrees(shop.checkout, Project(target="main")))
-    landed = await branch.land(task(1), await shop.snapshot({"red": "boom"}), "")
-    assert landed.change.check.state == (await branch.describe(landed.change.commit)).check.state == "unchecked"
+async def test_verdicts_without_a_check(shop: Shop) -> None:
+    """A revision that conflicts with landed work, or only repeats it, returns without a check."""
+    start = await shop.queue.tip()
+    await shop.land("t-1", {"x": "x"})
+    conflicting = await shop.write("t-2", {"x": "other"}, start)
+    repeating = await shop.write("t-3", {"x": "x"}, start)
+    conflict, repetition = await shop.submit(conflicting, repeating)
+    assert (conflict.kind, conflict.conflicts, repetition.kind) == ("conflict", ["x"], "unchanged")
+    assert shop.checks == ["main", "t-1"]
 
 
-async def test_a_task_lands_once(shop: Shop) -> None:
-    """Of two workers with one task, the later gets the commit of the earlier; another task with that id lands."""
-    other = await open_shop(shop.path)
-    start = await shop.branch.tip()
-    one, two = await asyncio.gather(shop.land(1, {"x": "x"}, start), other.land(1, {"y": "y"}, start))
-    assert one.change.commit == two.change.commit == await shop.branch.find(task(1))
-    assert shop.subjects() == ["Task number 1"]
-    assert not await shop.branch.find({**task(1), "createdAt": "2027-01-01T00:00:00.000Z"})
-    shop.git("branch", "--force", LANDED, "main")
-    assert not await shop.branch.find(task(1))
+@pytest.mark.parametrize(
+    ("command", "expected"), [("! cat red", ("check failed", "failed", "boom")), ("", ("landed", "unchecked", ""))]
+)
+async def test_the_real_check_and_none(shop: Shop, command: str, expected: tuple[str, str, str]) -> None:
+    """The check sees the commit's files, and without a check a change lands as unchecked."""
+    shop.queue = MergeQueue(Worktrees(shop.checkout, Project(target="main", check=command)), shop.client, shop)
+    shop.lander = BatchLander(shop.queue)
+    (verdict,) = await shop.submit(await shop.write("t-1", {"red": "boom"}))
+    assert (verdict.kind, verdict.check.state, verdict.check.output) == expected
+
+
+async def test_a_pass_is_remembered(shop: Shop) -> None:
+    """A tree is checked again for another command, but not after a restart."""
+    await shop.land_each("x")
+    shop.restart()
+    await shop.queue.rebuild()
+    assert shop.checks == []
+    shop.project = Project(target="main", check="make lint")
+    await shop.queue.tip()
+    assert shop.checks == ["main with t-1"]
+
+
+@pytest.mark.parametrize("command", ["change.confirm", "change.record"])
+async def test_a_task_lands_once_after_a_crash(shop: Shop, command: str) -> None:
+    """After a crash just before or after the branch has moved, a change lands once and with one check."""
+    (first,) = await shop.write_each("x")
+    shop.crash_before = command
+    with pytest.raises(Crash):
+        await shop.submit(first)
+    shop.restart()
+    assert await shop.submit_for_kinds(first) == ["landed"]
+    assert (shop.log(), shop.checks) == (["t-1"], ["t-1"])
+    assert await shop.states("t-1") == ("landed", "completed")
+
+
+async def test_a_task_with_two_workers_lands_once(shop: Shop) -> None:
+    """A worker that loses its task during the check lands nothing, and the new holder's revision lands."""
+    (former,) = await shop.write_each("x")
+    shop.during_checks.append(lambda: shop.client.call("task.release", id="t-1", epoch=former.epoch))
+    assert await shop.submit_for_kinds(former) == ["withdrawn"]
+    await shop.land("t-1", {"y": "y"})
+    assert (shop.log(), shop.new_files()) == (["t-1"], ["y"])
 
 
 async def test_hostile_text_forges_nothing(shop: Shop) -> None:
-    """The text and the summary cannot make another task look landed or reverted, and the subject is bounded."""
-    real = shop.git("log", "-1", "--format=%b", (await shop.land(1, {"x": "x"})).change.commit)
-    forged = f"{real.replace('t-1', 't-9')}\nTa\0sk: t-9\nTa\rsk:: t-9\nTask-Reverts: {real.split()[-1]}\n\udcff"
-    landing = await shop.branch.land(task(2, f"Task: t-9 {'long ' * 99}"), await shop.snapshot({"y": "y"}), forged)
-    assert await shop.pending() == ["t-1", "t-2"]
-    assert await shop.branch.find(task(2)) == landing.change.commit
-    assert "Task: t-9" not in shop.git("log", LANDED)
-    assert len(shop.subjects()[1]) <= 72
+    """A task's text and summary cannot make another change look merged, and the subject is bounded."""
+    honest, hostile = await shop.write_each("x", "y")
+    forged = f"{honest.message}\nTa\0sk-Change: {honest.change_id}.1\n\udcff"
+    message = write_message(f"Task: t-1 {'long ' * 99}", forged, "t-2", hostile.change_id, 1)
+    await shop.submit(honest, replace(hostile, message=message))
+    await shop.merge("t-2")
+    assert await shop.unmerged() == ["t-1"]
+    assert len(shop.log("main")[0]) <= 72
 
 
 async def test_the_branch_moves_during_the_check(shop: Shop) -> None:
-    """The change is put on the new tip and checked again, and a task that is no longer held does not land."""
-    theirs = (await shop.snapshot({"theirs": "x"})).commit
-    shop.during_check.append(lambda: shop.git("branch", "--force", LANDED, theirs))
-    landing = await shop.land(1, {"x": "x"})
-    assert (landing.tip, shop.checked[-1]) == (theirs, shop.git("rev-parse", LANDED))
-
-    async def refuse() -> None:
-        raise LookupError
-
-    with pytest.raises(LookupError):
-        await shop.land(2, {"y": "y"}, confirm=refuse)
-    assert shop.subjects() == ["work", "Task number 1"]
+    """The change is put on the new tip and checked again."""
+    theirs = shop.commit_on(await shop.queue.tip(), {"theirs": ""})
+    shop.during_checks.append(lambda: shop.git("branch", "--force", LANDED, theirs))
+    assert await shop.land("t-1", {"x": "x"}) == shop.checked_commits[-1]
+    assert shop.log() == ["by hand", "t-1"]
 
 
-async def test_a_broken_environment_blames_nobody(shop: Shop) -> None:
-    """A check that fails without the change too pauses, even if the tip has passed before."""
-    await shop.land(1, {"x": "x"})
-    assert (await shop.land(2, {"red": ""})).state == "check failed"
-    shop.is_broken = True
-    for call in (shop.land(2, {"y": "y"}), shop.branch.verify(), shop.branch.merge()):
-        with pytest.raises(MergeQueuePaused, match="`make test` fails on claudebench/landed"):
-            await call
-    shop.is_broken = False
-    assert (await shop.branch.verify()).state == "passed"
-    assert shop.subjects() == ["Task number 1"]
+async def test_a_late_rebuilder_is_fenced(shop: Shop) -> None:
+    """A process that has lost its turn can neither move the branch nor evict a change."""
+    _, tip = await shop.land_each("x", "y")
+    other = await open_shop(shop.path, shop.client)
+    for files in ({"unrelated": ""}, {"excludes-x": ""}):
+        commit_files(shop.path, files)
+        async with shop.queue.take_turn() as view:
+            await other.queue.records.begin_rebuild()
+            with pytest.raises(Stale):
+                await shop.queue.rebuild_in_turn(view)
+    assert shop.git("rev-parse", LANDED) == tip
+    assert await shop.states("t-1") == ("landed", "completed")
 
 
-async def test_revert(shop: Shop) -> None:
-    """A revert is checked and lands once, and the task can then land again."""
-    await shop.land(1, edited(l1="one"))
-    await shop.land(2, edited(l1="two"))
-    assert (await shop.branch.revert(task(1), "no")).conflicts == ["a.txt"]
-    reverted = await shop.branch.revert(task(2), "Too slow.")
-    assert shop.checked[-1] == reverted.change.commit == shop.git("rev-parse", LANDED)
-    assert (await shop.branch.find(task(2)), await shop.pending()) == ("", ["t-1"])
-    assert (await shop.branch.revert(task(2), "again")).state == "unchanged"
-    with pytest.raises(NotFound):
-        await shop.branch.revert(task(3), "never landed")
-    again = await shop.land(2, edited(l1="two"))
-    assert await shop.branch.find(task(2)) == again.change.commit
-    assert shop.subjects()[1:] == ["Task number 2", 'Revert "Task number 2"', "Task number 2"]
+async def test_a_foreign_commit_is_replayed(shop: Shop) -> None:
+    """A commit without a task is a change that keeps its id, author and date until it is merged."""
+    foreign = shop.commit_on(await shop.land("t-1", {"x": "x"}), {"y": "y"})
+    shop.git("branch", "--force", LANDED, foreign)
+    names = await shop.unmerged()
+    commit_files(shop.path, {"z": "z"}, "mine")
+    await shop.queue.tip()
+    assert await shop.unmerged() == names
+    await shop.merge(names[1])
+    assert shop.log() == ["mine", "by hand", "t-1"]
+    show_author = ("log", "-1", "--format=%an %ae %ad")
+    assert shop.git(*show_author, "main") == shop.git(*show_author, foreign)
+
+
+@pytest.mark.parametrize("file", ["b.txt", "red"])
+async def test_a_foreign_commit_is_set_aside(shop: Shop, file: str) -> None:
+    """A commit without a task that conflicts or fails is saved for the user, and a waiting change lands."""
+    (waiting,) = await shop.write_each("x")
+    foreign = shop.commit_on(waiting.snapshot.base, {file: "theirs"})
+    shop.git("branch", "--force", LANDED, foreign)
+    (name,) = await shop.unmerged()
+    commit_files(shop.path, {"b.txt": "mine"}, "mine")
+    assert await shop.submit_for_kinds(waiting) == ["landed"]
+    change = await shop.change(name)
+    assert (change.state, shop.git("rev-parse", change.saved_branch)) == ("set_aside", foreign)
+    assert shop.log() == ["mine", "t-1"]
+
+
+async def test_a_removed_change_that_is_put_back_by_hand(shop: Shop) -> None:
+    """The user's own version of an evicted commit is saved and reported when it leaves the branch again."""
+    evicted = await shop.land("t-1", {"b.txt": "task"})
+    commit_files(shop.path, {"b.txt": "mine"})
+    message = shop.git("log", "-1", "--format=%B", evicted)
+    resolved = shop.commit_on(await shop.queue.tip(), {"b.txt": "both"}, message)
+    shop.git("branch", "--force", LANDED, resolved)
+    await shop.queue.tip()
+    branch = shop.git("branch", "--contains", resolved)
+    assert f"saved on {branch}." in shop.announcements[-1]
+
+
+@pytest.mark.parametrize(
+    ("command", "kept"), [(f"branch --force {LANDED} {LANDED}^", ["t-1"]), (f"branch -D {LANDED}", [])]
+)
+async def test_a_branch_that_is_reset_or_deleted(shop: Shop, command: str, kept: list[str]) -> None:
+    """A change that the user removes by hand is saved and stays out, and costs no agent run."""
+    _, removed = await shop.land_each("x", "y")
+    shop.git(*command.split())
+    await shop.land("t-3", {"z": "z"})
+    assert shop.log() == [*kept, "t-3"]
+    assert await shop.states("t-2") == ("set_aside", "completed")
+    assert shop.git("rev-parse", (await shop.change("t-2")).saved_branch) == removed
 
 
 async def test_identity_and_signature(shop: Shop, tmp_path: Path) -> None:
     """Without an identity ours is used, commits are signed if wanted, and a key that fails pauses at the start."""
     shop.git("config", "--remove-section", "user")
-    await shop.land(1, {"x": "x"})
+    await shop.land("t-1", {"x": "x"})
     assert shop.git("log", "-1", "--format=%an", LANDED) == "ClaudeBench"
-    snapshot = await shop.snapshot({"y": "y"})
+    gpg = write_script(tmp_path / "gpg", "read passphrase < /dev/tty || exit 2")
     shop.git("config", "commit.gpgSign", "yes")
-    shop.git("config", "gpg.program", write_script(tmp_path / "gpg", "read passphrase < /dev/tty || exit 2"))
+    shop.git("config", "gpg.program", str(gpg))
     with pytest.raises(MergeQueuePaused, match="cannot be signed"):
-        await shop.branch.verify()
-    write_script(tmp_path / "gpg", r"cat > /dev/null; printf '\n[GNUPG:] SIG_CREATED \n' >&2; echo SIGNATURE")
-    await shop.branch.land(task(2), snapshot, "")
-    assert "gpgsig SIGNATURE" in shop.git("cat-file", "commit", LANDED)
+        await shop.queue.verify()
+    write_script(gpg, r"cat > /dev/null; printf '\n[GNUPG:] SIG_CREATED \n' >&2; echo SIGNATURE")
+    assert "gpgsig SIGNATURE" in shop.git("cat-file", "commit", await shop.land("t-2", {"y": "y"}))
 
 
 async def test_a_stale_lock_and_a_checked_out_branch(shop: Shop) -> None:
     """The lock file of a killed git does not block, and a checkout of the landing branch is never changed."""
-    start = await shop.branch.tip()
-    shop.during_check.append(lambda: shop.git("switch", "--quiet", LANDED))
+    start = await shop.queue.tip()
+    shop.during_checks.append(lambda: shop.git("switch", "--quiet", LANDED))
     with pytest.raises(MergeQueuePaused, match="is checked out in"):
-        await shop.land(1, {"x": "x"})
+        await shop.land("t-1", {"x": "x"})
     assert shop.git("rev-parse", "HEAD") == start
     shop.git("switch", "--detach")
-    (lock := shop.path / f".git/refs/heads/{LANDED}.lock").touch()
+    lock = shop.path / f".git/refs/heads/{LANDED}.lock"
+    lock.touch()
     os.utime(lock, (0, 0))
-    assert (await shop.land(1, {"x": "x"})).state == "landed"
+    await shop.land("t-1", {"x": "x"})
 
 
 async def test_first_come_first_served(tmp_path: Path) -> None:
@@ -175,21 +225,3 @@ async def test_first_come_first_served(tmp_path: Path) -> None:
         waiting.pop(2).cancel()
     await asyncio.gather(*waiting)
     assert (order, list(folder.iterdir())) == ([0, 1, 3, 4, 5], [])
-
-
-async def test_pushes(shop: Shop) -> None:
-    """A push whose reply is lost has landed, one that is refused pauses, and review works without the remote."""
-    remote, one, two = await open_clones(shop.path)
-    await one.branch.tip()
-    hook = write_script(remote / "hooks/reference-transaction", '[ "$1" != committed ] || kill -9 $PPID')
-    landing = await one.land(1, {"x": "x"})
-    assert landing.change.commit == git(remote, "rev-parse", LANDED) == await two.branch.find(task(1))
-    assert one.git("rev-parse", LANDED) == two.git("rev-parse", LANDED) == landing.change.commit
-    os.unlink(hook)  # noqa: PTH108
-    write_script(remote / "hooks/pre-receive", "echo protected branch; exit 1")
-    with pytest.raises(MergeQueuePaused, match="protected branch"):
-        await two.land(2, {"y": "y"})
-    remote.rename(remote.with_name("gone"))
-    assert await two.pending() == ["t-1"]
-    with pytest.raises(MergeQueuePaused, match="git can fetch main"):
-        await two.branch.tip()

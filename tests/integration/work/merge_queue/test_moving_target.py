@@ -1,68 +1,42 @@
-"""The target moves on, and `merge` gives it the landed work."""
+"""The target moves, and the series follows. Changes that no longer apply or pass are evicted."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-from typing import TYPE_CHECKING
-
 import pytest
-from tests.integration.repositories import commit_files, git, scratch_repository, write_files
-from tests.integration.work.merge_queue.landing_shop import FILES, Shop, edited, open_clones, open_shop, task
+from tests.integration.repositories import commit_files, write_files
+from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited
 
-from claudebench.errors import Conflict
-from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.errors import Conflict, Stale
+from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.model import LANDED
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-
-@pytest.fixture
-async def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shop:
-    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
-    return await open_shop(scratch_repository(tmp_path / "my shop", FILES))
 
 
 async def land_three(shop: Shop) -> list[str]:
     """Land three tasks that change the same line."""
-    return [(await shop.land(number, edited(l5=f"task {number}"))).change.commit for number in (1, 2, 3)]
-
-
-async def resolve_as_told(shop: Shop, files: dict[str, str]) -> None:
-    with pytest.raises(MergeQueuePaused, match=r"main conflicts with claudebench/landed in a\.txt") as paused:
-        await shop.branch.tip()
-    for line in paused.value.reason.split("\n")[1:]:
-        if "# edit" in line:
-            folder = shop.path.with_name(f"{shop.path.name}.conflict")
-            assert "<<<<<<<" in (folder / "a.txt").read_text()
-            write_files(folder, files)
-        subprocess.run(line, shell=True, cwd=shop.path, check=True, capture_output=True)  # noqa: ASYNC221
+    return [await shop.land(f"t-{number}", edited(l5=f"task {number}")) for number in (1, 2, 3)]
 
 
 async def test_ordinary_commits(shop: Shop) -> None:
-    """The branch follows the target, is checked once for each move, and `merge` is a fast-forward."""
-    await shop.branch.tip()
-    assert commit_files(shop.path, {"c": "c"}, "first of mine") == await shop.branch.tip()
-    landed = (await shop.land(1, {"x": "x"})).change.commit
-    mine = commit_files(shop.path, {"d": "d"}, "second of mine")
-    tip = await shop.branch.tip()
-    assert shop.git("log", "-1", "--format=%P", tip).split() == [mine, landed]
-    shop.restart()
-    assert await shop.branch.merge() == 1
-    assert (shop.git("rev-parse", "main"), await shop.pending(), await shop.branch.merge()) == (tip, [], 0)
-    assert (len(shop.checked), shop.checked[-1]) == (4, tip)
+    """One check covers both the moved target and a new change, and the merge is a fast-forward without a check."""
+    first, second = await shop.write_each("x", "y")
+    await shop.submit(first)
+    commit_files(shop.path, {"c": "c"}, "mine")
+    assert (await shop.unmerged(), shop.log()) == (["t-1"], ["t-1"])  # reading does not rebuild
+    await shop.submit(second)
+    await shop.merge()
+    assert shop.git("rev-parse", "main") == shop.checked_commits[-1]
+    assert (shop.log("main"), shop.checks) == (["mine", "t-1", "t-2"], ["t-1", "t-2"])
 
 
 @pytest.mark.parametrize(
     "how", ["squash, own message", "pick", "fast-forward", "merge", "squash", "pick, own messages"]
 )
 async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
-    """Taken commits are no longer pending and reach the target once, though their lines have changed again."""
+    """Taken commits count as merged and reach the target once, though their lines have changed again."""
     commits = await land_three(shop)
     if how != "fast-forward":
         commit_files(shop.path, edited(l7="mine"), "mine")
-        await shop.branch.tip()
+        await shop.queue.tip()
     if how.startswith("pick"):
         for commit in commits[:2]:
             shop.git("cherry-pick", commit)
@@ -72,16 +46,11 @@ async def test_the_target_takes_some_commits(shop: Shop, how: str) -> None:
         shop.git("commit", "--message=squashed" if "own" in how else "--no-edit")
     else:
         shop.git("merge", commits[1])
-    assert await shop.pending() == ["t-3"]
-    await shop.branch.tip()
-    assert (await shop.pending(), await shop.branch.find(task(1))) == (["t-3"], commits[0])
-    assert await shop.branch.merge() == 1
-    assert (shop.path / "a.txt").read_text() == edited(l5="task 3", l7="line 7" if "fast" in how else "mine")["a.txt"]
-    subjects = shop.subjects("main")
-    assert len(subjects) == len(set(subjects)) or how in {"merge", "pick, own messages"}
-    assert subjects.count("Task number 3") == 1
-    assert ("Task number 1" in subjects) == (how in {"fast-forward", "merge", "pick"})
-    assert (await shop.pending(), await shop.branch.merge()) == ([], 0)
+    before = shop.log("main")
+    await shop.merge()
+    assert shop.log("main") == [*before, "t-3"]
+    assert shop.has(edited(l5="task 3", l7="line 7" if how == "fast-forward" else "mine"), "main")
+    assert {await shop.states(name) for name in ("t-1", "t-2", "t-3")} == {("merged", "completed")}
 
 
 async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
@@ -90,150 +59,142 @@ async def test_the_target_changes_squashed_lines_again(shop: Shop) -> None:
     shop.git("merge", "--squash", LANDED)
     commit_files(shop.path, {"CHANGES": "three tasks"}, "squashed")
     commit_files(shop.path, edited(l5="mine"))
-    picked = (await shop.branch.pending(), (await shop.land(4, {"x": "x"})).change.commit)
-    assert picked[0] == []
-    shop.git("cherry-pick", picked[1])
+    shop.git("cherry-pick", await shop.land("t-4", {"x": "x"}))
     shop.git("revert", "--no-edit", "HEAD")
-    assert shop.git("diff", "main", await shop.branch.tip()) == ""
-    assert (await shop.branch.revert(task(4), "Mine is better.")).state == "landed"
-    assert (await shop.branch.find(task(4)), await shop.branch.merge()) == ("", 0)
+    assert await shop.queue.tip() == shop.git("rev-parse", "main")
+    assert shop.announcements == []
+
+
+async def test_probably_merged(shop: Shop) -> None:
+    """A change that was squashed with an edit is saved without an agent run, and its dependant stays."""
+    text = "".join(f"function number_{number}() returns a colour\n" for number in range(20))
+    commit = await shop.land("t-1", {"b.txt": text})
+    await shop.land("t-2", {"y": "y"}, depends_on=["t-1"])
+    commit_files(shop.path, {"b.txt": text.replace("colour", "color", 1)}, "squashed")
+    await shop.queue.reconcile()
+    assert await shop.states("t-1") == ("probably_merged", "completed")
+    assert shop.git("rev-parse", (await shop.change("t-1")).saved_branch) == commit
+    await shop.drop("t-1")
+    await shop.queue.tip()
+    assert shop.log() == ["squashed", "t-2"]
 
 
 async def test_an_amended_or_reset_target(shop: Shop) -> None:
-    """A commit that is removed from the target returns neither to its files nor to its history, until it is merged."""
+    """A commit that is removed from the target returns neither to its files nor to its history."""
     commit_files(shop.path, {"key": "secret"}, "oops")
-    await shop.land(1, {"x": "x"})
+    await shop.land("t-1", {"x": "x"})
     write_files(shop.path, {"key": "public"})
     shop.git("commit", "--all", "--amend", "--message=amended")
-    assert shop.read("key", await shop.branch.tip()) == "public\n"
-    feature = commit_files(shop.path, {"feature": "f"}, "feature")
-    await shop.branch.tip()
+    assert shop.has({"key": "public"}, await shop.queue.tip())
+    commit_files(shop.path, {"feature": "f"}, "feature")
+    await shop.queue.tip()
     shop.git("reset", "--hard", "HEAD^")
-    assert "feature" not in shop.git("ls-tree", await shop.branch.tip())
-    commit_files(shop.path, {"c": "c"}, "mine")
-    await shop.branch.tip()
-    shop.git("merge", feature, "--message=merged")
-    assert await shop.branch.merge() == 1
-    assert shop.git("ls-files").split() == ["a.txt", "b.txt", "c", "feature", "key", "x"]
-    assert sorted(shop.subjects("main")) == ["Task number 1", "amended", "feature", "merged", "mine"]
+    await shop.merge()
+    assert (shop.log("main"), shop.new_files("main")) == (["amended", "t-1"], ["key", "x"])
 
 
 async def test_an_undone_merge_loses_no_task(shop: Shop) -> None:
-    """Tasks that a reset removes from the target are pending again."""
-    start = await shop.branch.tip()
-    await shop.land(1, {"x": "x"})
-    await shop.branch.merge()
+    """Changes that a reset removes from the target wait for review again."""
+    start = await shop.queue.tip()
+    await shop.land("t-1", {"x": "x"})
+    await shop.merge()
     commit_files(shop.path, {"c": "c"})
-    await shop.land(2, {"y": "y"})
+    await shop.land("t-2", {"y": "y"})
     shop.git("reset", "--hard", start)
-    assert await shop.pending() == ["t-1", "t-2"]
-    assert await shop.branch.merge() == 2
-    assert shop.git("ls-files").split() == ["a.txt", "b.txt", "x", "y"]
+    await shop.queue.tip()
+    assert await shop.states("t-1") == ("landed", "completed")
+    await shop.merge()
+    assert shop.log("main") == ["t-1", "t-2"]
+    assert await shop.states("t-1") == ("merged", "completed")
 
 
-async def test_a_conflict_and_its_commands(shop: Shop) -> None:
-    """The commands in the message end a conflict, and a later squash does not bring it back."""
-    await shop.land(1, edited(l5="task"))
-    commit_files(shop.path, edited(l5="mine"))
-    assert await shop.pending() == ["t-1"]
-    await resolve_as_told(shop, edited(l5="both"))
-    resolved = await shop.branch.tip()
-    assert (await shop.branch.describe(resolved)).check.state == "unchecked"
-    await shop.land(2, edited(l5="both, and more"))
-    shop.git("merge", "--squash", resolved)
-    shop.git("commit", "--no-edit")
-    assert await shop.branch.merge() == 1
-    assert (shop.path / "a.txt").read_text() == edited(l5="both, and more")["a.txt"]
+@pytest.mark.parametrize(("file", "reason"), [("b.txt", "has a conflict in b.txt"), ("excludes-y", "fails the check")])
+async def test_an_eviction(shop: Shop, file: str, reason: str) -> None:
+    """A change that conflicts or fails is saved and reopened with its dependants, and the others stay."""
+    await shop.land("t-1", {"x": "x"})
+    commit = await shop.land("t-2", {"y": "y", "b.txt": "task"})
+    await shop.land("t-3", {"z": "z"})
+    await shop.land("t-4", {"child": ""}, depends_on=["t-2"])
+    await shop.land("t-5", {"grandchild": ""}, depends_on=["t-4"])
+    commit_files(shop.path, {file: "mine"}, "mine")
+    await shop.queue.tip()
+    assert shop.log() == ["mine", "t-1", "t-3"]
+    evicted = [await shop.change(name) for name in ("t-2", "t-4", "t-5")]
+    assert [change.reason for change in evicted] == [reason, "depends on t-2", "depends on t-4"]
+    assert {await shop.states(change.task_id) for change in evicted} == {("evicted", "pending")}
+    assert shop.git("rev-parse", evicted[0].saved_branch) == commit
+    assert (await shop.client.call("task.get", id="t-4"))["waitsFor"] == 1
+    await shop.land("t-2", {"repaired": ""})
+    assert shop.log() == ["mine", "t-1", "t-3", "t-2"]
+
+
+@pytest.mark.parametrize("command", ["change.record", "change.confirm"])
+async def test_a_crash_during_an_eviction(shop: Shop, command: str) -> None:
+    """A change is saved before its eviction is recorded, and the next rebuild finishes the eviction."""
+    commit, _ = await shop.land_each("b.txt", "y")
+    commit_files(shop.path, {"b.txt": "mine"}, "mine")
+    shop.crash_before = command
+    with pytest.raises(Crash):
+        await shop.queue.tip()
+    assert shop.git("branch", "--points-at", commit)
+    shop.restart()
+    await shop.land("t-1", {"b.txt": "both"})
+    assert shop.log() == ["mine", "t-2", "t-1"]
+    assert len(shop.announcements) == 1
+
+
+async def test_an_eviction_takes_back_a_waiting_dependant(shop: Shop) -> None:
+    """A waiting change does not land without the change that it depends on."""
+    await shop.land("t-1", {"b.txt": "task"})
+    dependant = await shop.write("t-2", {"y": "y"}, depends_on=["t-1"])
+    commit_files(shop.path, {"b.txt": "mine"}, "mine")
+    shop.checks.clear()
+    (verdict,) = await shop.enqueue(dependant)
+    async with shop.lander.running():
+        with pytest.raises((Conflict, Stale)):
+            await verdict
+        await shop.queue.rebuild()  # waits for the end of the batch
+    assert (shop.log(), shop.checks) == (["mine"], ["main"])
+
+
+async def test_a_flaky_failure_evicts_nothing(shop: Shop) -> None:
+    """A series that fails once on the moved target gets a second try."""
+    await shop.land_each("x")
+    commit_files(shop.path, {"c": "c"}, "mine")
+    shop.flaky_failures = 1
+    await shop.queue.tip()
+    assert (shop.log(), shop.checks) == (["mine", "t-1"], ["main with t-1", "main with t-1, second try"])
+
+
+async def test_an_eviction_needs_a_base_that_passes_now(shop: Shop) -> None:
+    """When a landed change starts to fail, its earlier pass does not put the blame on a later change."""
+    await shop.land("t-1", {"needs-database": ""})
+    await shop.land("t-2", {"y": "y"})
+    shop.services.clear()
+    await shop.land("t-3", {"z": "z"})
+    assert shop.log() == ["t-2", "t-3"]
 
 
 async def test_a_red_target_pauses_until_it_is_fixed(shop: Shop) -> None:
-    """The branch never moves to a commit that fails the check."""
-    tip = (await shop.land(1, {"x": "x"})).change.commit
+    """A target that fails the check evicts nothing, and the branch stays where it is."""
+    tip = await shop.land("t-1", {"x": "x"})
     commit_files(shop.path, {"red": ""})
-    with pytest.raises(MergeQueuePaused, match="fails on main with claudebench/landed") as paused:
-        await shop.branch.merge()
-    assert paused.value.check
+    for operation in (shop.queue.tip, shop.merge):
+        with pytest.raises(TargetFails, match="claudebench work --repair"):
+            await operation()
     assert shop.git("rev-parse", LANDED) == tip
     commit_files(shop.path, {"red": None})
-    assert (await shop.branch.verify()).state == "passed"
+    assert shop.new_files(await shop.queue.tip()) == ["x"]
 
 
-async def test_merge_and_uncommitted_work(shop: Shop) -> None:
-    """Work that is in the way is named and kept, even if it is ignored, and other work does not matter."""
-    commit_files(shop.path, {".gitignore": "*.env\nbuild/\n"})
-    await shop.land(1, {**edited(l1="one"), "new/file": "n", "local.env": "e", "build/keep": "k"})
-    shop.git("config", "merge.autoStash", "true")
-    write_files(shop.path, {"b.txt": "unrelated", "build/other": "o"})
-    for name in ("a.txt", "local.env", "new", "new/file", "build/keep"):
-        write_files(shop.path, {name: "mine"})
-        with pytest.raises(Conflict, match=f"in the way: {name}\\. "):
-            await shop.branch.merge()
-        assert (shop.path / name).read_text() == "mine"
-        write_files(shop.path, {name: FILES.get(name)})
-    assert await shop.branch.merge() == 1
-    assert (shop.git("status", "--porcelain"), (shop.path / "new/file").read_text()) == ("M b.txt", "n")
-    await shop.land(2, {"build/keep": "changed"})
-    assert await shop.branch.merge() == 1
-
-
-async def test_merge_into_a_target_that_is_elsewhere(shop: Shop, tmp_path: Path) -> None:
-    """The target moves if it is not checked out, and with its worktree if it is checked out in another."""
-    shop.git("switch", "--create", "other")
-    await shop.land(1, {"x": "x"})
-    assert await shop.branch.merge() == 1
-    shop.git("worktree", "add", str(tmp_path / "linked"), "main")
-    await shop.land(2, {"y": "y"})
-    assert await shop.branch.merge() == 1
-    assert git(tmp_path / "linked", "ls-files").split() == ["a.txt", "b.txt", "x", "y"]
-    assert not (shop.path / "x").exists()
-
-
-async def test_the_target_of_a_remote(shop: Shop) -> None:
-    """Only pushed commits count, a conflict is resolved for all clones, and `merge` pushes nothing."""
-    remote, one, two = await open_clones(shop.path)
-    await one.land(1, edited(l5="task"))
-    mine = commit_files(two.path, edited(l5="mine"))
-    with pytest.raises(Conflict, match="Push them to origin"):
-        await two.branch.merge()
-    two.git("push")
-    await resolve_as_told(one, edited(l5="both"))
-    assert await two.branch.merge() == 1
-    assert (git(remote, "rev-parse", "main"), await one.pending()) == (mine, ["t-1"])
-    two.git("push")
-    assert await one.pending() == []
-
-
-async def test_a_landing_branch_that_the_remote_has_deleted(shop: Shop) -> None:
-    """Work that landed after a pull request was opened survives the deletion of its branch."""
-    remote, one, _ = await open_clones(shop.path)
-    first = (await one.land(1, {"x": "x"})).change.commit
-    await one.land(2, {"y": "y"})
-    git(remote, "update-ref", "refs/heads/main", first)
-    git(remote, "branch", "-D", LANDED)
-    assert await one.pending() == ["t-2"]
-    await one.land(3, {"z": "z"})
-    assert git(remote, "ls-tree", "--name-only", LANDED).split() == ["a.txt", "b.txt", "x", "y", "z"]
-
-
-async def test_work_that_has_landed_without_the_remote(shop: Shop) -> None:
-    """A colleague's commit on the same parent is no copy of ours, and a later `--remote` strands no local work."""
-    _, one, two = await open_clones(shop.path)
-    alone = await open_shop(one.path)
-    colleague = await open_shop(two.path)
-    await alone.land(1, {"x": "x"})
-    await colleague.land(1, {"y": "y"})
-    await colleague.branch.merge()
-    colleague.git("push", "origin", "main", LANDED)
-    alone.git("pull")
-    assert await alone.pending() == ["t-1"]
-    with pytest.raises(MergeQueuePaused, match="has commits that origin lacks"):
-        await one.branch.verify()
-
-
-async def test_a_forced_push_to_the_target(shop: Shop) -> None:
-    """A commit that was removed from the remote's target leaves the landing branch."""
-    commit_files(shop.path, {"key": "secret"})
-    remote, one, _ = await open_clones(shop.path)
-    await one.land(1, {"x": "x"})
-    git(remote, "update-ref", "refs/heads/main", "main^")
-    assert one.git("ls-tree", "--name-only", await one.branch.tip()).split() == ["a.txt", "b.txt", "x"]
+async def test_a_task_repairs_a_red_target(shop: Shop) -> None:
+    """The series moves to a failing target only together with the fix."""
+    await shop.land("t-1", {"x": "x"})
+    commit_files(shop.path, {"red": ""}, "mine")
+    shop.queue.is_repairing_target = True
+    assert await shop.submit_for_kinds(await shop.write("t-2", {"useless": ""})) == ["check failed"]
+    assert shop.log() == ["t-1"]
+    await shop.land("t-2", {"red": None})
+    shop.queue.is_repairing_target = False
+    await shop.merge()
+    assert shop.log("main") == ["mine", "t-1", "t-2"]
