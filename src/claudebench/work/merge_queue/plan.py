@@ -97,16 +97,18 @@ class RebuildPlanner:
             TargetFails: the series fails, and so does the target alone.
         """
         removals = list(without)
+        series = await self.build(view, removals)
+        if not series.check.has_failed:
+            return series  # the failures of a waiting batch still count
         try:
-            while True:
-                series = await self.build(view, removals)
-                if not series.check.has_failed:
-                    return series
+            while series.check.has_failed:
                 await self._require_passing_target(view.tips.target)
                 culprit = await self._bisect(view, series.commits)
                 removals.append(_evict(view.changes[culprit.change_id], "fails the check"))
+                series = await self.build(view, removals)
         finally:
             self._checks.forget_failures()
+        return series
 
     def describe(self, view: SeriesView, commits: Sequence[SeriesCommit]) -> str:
         """Return a description such as `main with t-2 and t-3`."""
