@@ -130,7 +130,8 @@ class RebuildPlanner:
         failing_count = len(commits)
         while failing_count - passing_count > 1:
             prefix = commits[: (passing_count + failing_count) // 2]
-            result = await self._checks.decide(prefix[-1].id, self.describe(view, prefix))
+            # An earlier pass may be outdated, and would put the blame on a later change.
+            result = await self._checks.decide_again(prefix[-1].id, self.describe(view, prefix))
             if result.has_failed:
                 failing_count = len(prefix)
             else:
