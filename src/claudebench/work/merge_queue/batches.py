@@ -249,6 +249,8 @@ class BatchLander:
             await self._note_failure(view, commits[-1].id, failure)
             return
         await self._set_batch_state(ChangeState.CHECKING)
+        if any(entry.verdict.done() for entry in self._batch):  # its task was taken back, so this tree cannot land
+            return
         task_ids = [entry.submission.task_id for entry in self._batch]
         check = await queue.checks.try_once(commits[-1].id, list_names(task_ids))
         if check.has_failed:
