@@ -257,6 +257,8 @@ class BatchLander:
             await self._note_failure(view, commits[-1].id, check)
             return
 
+        if await self._has_outdated_correction(view):
+            return
         flaky_output = check.flaky_output or max(entry.flaky_output for entry in self._batch)
         check = msgspec.structs.replace(check, flaky_output=flaky_output, batch=task_ids if len(task_ids) > 1 else [])
         await self._try_to_publish(view, CheckedSeries(commits, check, plan.removals))
@@ -336,6 +338,15 @@ class BatchLander:
             return False
         revisions = await read_merged_revisions(self._queue.git, local_target)
         return revisions.get(commit.change_id, 0) >= commit.revision
+
+    async def _has_outdated_correction(self, view: SeriesView) -> bool:
+        """Return whether a commit that the batch corrects has left the series, for example by a merge on the host."""
+        change_ids = {entry.commit.change_id for entry in self._batch}
+        corrected = {commit.id for commit in view.commits if commit.change_id in change_ids}
+        if not corrected:
+            return False
+        latest = await self._queue.read()
+        return not corrected.issubset(commit.id for commit in latest.commits)
 
     async def _publish(self, view: SeriesView, series: CheckedSeries) -> None:
         """Land the batch, and allow a larger one."""

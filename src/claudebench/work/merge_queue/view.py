@@ -194,6 +194,10 @@ class SeriesReader:
     async def _find_remaining(self, view: SeriesView, change: SeriesChange, facts: BranchFacts) -> SeriesChange | None:
         """Return the part of a change that stays in the series. Add the rest to the view's findings and removals."""
         record = change.record
+        if await self._has_merged_replaced_revision(change, facts):
+            reason = f"was corrected, but {self._refs.target_name} has received it without the correction"
+            view.removals.append(ChangeRemoval(change, ChangeState.SET_ASIDE, reason))
+            return None
         merged_revision = await self._find_merged_revision(change, facts)
         merged = [commit for commit in change.commits if commit.revision <= merged_revision]
         unmerged = [commit for commit in change.commits if commit.revision > merged_revision]
@@ -215,6 +219,18 @@ class SeriesReader:
             view.removals.append(ChangeRemoval(SeriesChange(record, removed), state, f"was {state}"))
         remaining = [commit for commit in unmerged if commit.revision > record.removed_revision]
         return SeriesChange(record, remaining) if remaining else None
+
+    async def _has_merged_replaced_revision(self, change: SeriesChange, facts: BranchFacts) -> bool:
+        """Return whether the target has gained a revision after a correction was folded into it.
+
+        A replay would then keep whatever the correction has deleted, because the folded commit has no trace of that.
+        """
+        first = change.commits[0]
+        target_revision = facts.target_revisions.get(change.id, 0)
+        if not 0 < target_revision < first.revision:
+            return False
+        base_revisions = await read_merged_revisions(self._git, first.parent)
+        return base_revisions.get(change.id, 0) < target_revision
 
     async def _find_merged_revision(self, change: SeriesChange, facts: BranchFacts) -> int:
         """Return the latest revision of a change that the target has, or 0."""
