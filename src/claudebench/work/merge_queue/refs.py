@@ -183,10 +183,13 @@ class LandingRefs:
                 await self._push(branch, "", f"--force-with-lease={ref}:{commit}")
 
     async def try_push(self, commit: str) -> None:
-        """Push a commit to a temporary branch. Raise `MergeQueuePaused` if the remote does not accept it."""
+        """Push a commit to a temporary branch, and rewind it. Raise `MergeQueuePaused` if the remote declines."""
         branch = "claudebench/probe"
         await self._push(branch, commit, "--force")
-        await self.delete_saved(branch, commit)
+        # A hook that forbids force pushes can give any reason, so only a trial shows it.
+        parent = await self._git.resolve(f"{commit}^")
+        await self._push(branch, parent, "--force")
+        await self.delete_saved(branch, parent)
 
     async def _push(self, branch: str, commit: str, force_option: str) -> None:
         """Set one of our branches on the remote to a commit, or delete it if the commit is ''."""
