@@ -235,7 +235,9 @@ class MergeQueue:
             branch = removal.change.saved_branch
             commit = removal.change.commits[-1].id
             if removal.is_recorded:  # it is saved already, or it was dropped and must not be pushed again
-                await self.refs.keep_locally(branch, commit)
+                is_kept = await self.refs.keep_locally(branch, commit)
+                if not is_kept and commit not in removal.change.record.commits:  # someone may have edited it
+                    await self.refs.back_up(commit, f"{removal.change.name} was put back on {LANDED}, and leaves again")
             else:
                 await self.refs.save(branch, commit)
         unrecorded = [removal for removal in removals if not removal.is_recorded]
