@@ -172,16 +172,16 @@ class Shop:
         async def update(state: ChangeState, **fields: Any) -> Any:
             return await self.client.call("change.update", state=state, **holder, **fields)
 
-        change = await update(ChangeState.WORKING)
-        revision = change["revision"] + 1
+        change = msgspec.convert(await update(ChangeState.WORKING), ChangeRecord)
+        revision = change.revision + 1
         await update(ChangeState.QUEUED, revision=revision, dependsOn=task["dependsOn"])
         return RevisionSubmission(
             task_id=task_id,
             epoch=task["epoch"],
-            change_id=change["id"],
+            change_id=change.id,
             revision=revision,
             snapshot=Snapshot(base, self.commit_on(base, files)),
-            message=write_message(task_id, "Summary.", task_id, change["id"], revision),
+            message=write_message(task_id, "Summary.", task_id, change.id, revision),
             on_state=update,
         )
 
