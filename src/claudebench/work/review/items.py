@@ -227,6 +227,10 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     item.revision = record.landed_revision
     item.commit = record.commits[-1] if record.commits else item.commit
     item.is_mergeable = record.is_in_series and record.accepts(record.landed_revision)
+    if record.details and not record.details.agent and item.change and item.change.agent:
+        # The record was made from git after an upgrade, so only the task's metadata has the check and the agent.
+        record.details.check = item.change.check
+        record.details.agent = item.change.agent
     item.change = record.details or item.change
     item.saved_branch = record.saved_branch
     group = _group_change(item, record)
