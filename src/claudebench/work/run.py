@@ -235,7 +235,18 @@ async def _start_merge_queue(
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
     repair = TargetRepair(runner)
-    loop = _create_loop(client, plan, partial(_run_and_report, repair.run, reporter), runner.slots.tasks_max)
+    attempts: set[asyncio.Task[Any]] = set()
+
+    async def run_attempt(job: Job) -> dict[str, Any]:
+        attempt = asyncio.current_task()
+        assert attempt
+        attempts.add(attempt)
+        try:
+            return await _run_and_report(repair.run, reporter, job)
+        finally:
+            attempts.remove(attempt)
+
+    loop = _create_loop(client, plan, run_attempt, runner.slots.tasks_max)
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:
@@ -253,8 +264,15 @@ async def _start_merge_queue(
     else:
         checked_branch = LANDED if series.commits else queue.project.target
         reporter.announce("ready", _describe_start(series.check, checked_branch, plan.agent_names))
-    async with runner.lander.running():
-        yield loop
+    try:
+        async with runner.lander.running():
+            yield loop
+    finally:
+        # After a second stop signal, attempts are still closing their worktrees. They must not be left to
+        # `asyncio.run`: it also cancels the internal task that starts a subprocess, and then waits for ever.
+        for attempt in attempts:
+            attempt.cancel()
+        await asyncio.gather(*attempts, return_exceptions=True)
 
 
 def _describe_start(check: CheckResult, branch: str, agent_names: Sequence[str]) -> str:

@@ -77,7 +77,7 @@ class WatchedShop:
             yield terminal
             for number in (signal.SIGINT, signal.SIGTERM):  # the second signal ends the agents and the check
                 terminal.process.send_signal(number)
-            await terminal.process.wait()
+            await eventually(lambda: terminal.process.returncode is not None)
 
     async def ask(self, command: str) -> str:
         """Open a question of the guard, and return its id."""
