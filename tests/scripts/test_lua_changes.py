@@ -54,6 +54,13 @@ class ChangeLedger:
         await self.ledger.complete(n, WORKER)
         return n
 
+    async def split(self, n: int) -> list[int]:
+        """Land a held task's change, split the task, and claim its two parts."""
+        await self.report(n, "landed")
+        parts = [NewTask(text="a"), NewTask(text="b")]
+        await self.ledger.tasks.split(self.ledger.origin(WORKER), n, (WORKER, ""), parts)
+        return await self.claim_all()
+
     async def outcome(self, n: int, state: str, **fields: Any) -> dict[str, Any]:
         """Return an outcome, by default of the first revision."""
         task = await self.ledger.get(n)
@@ -247,22 +254,60 @@ async def test_indirect_dependency_is_awaited(ledger: Ledger, changes: ChangeLed
     assert (await ledger.get(second)).open_dependencies == [f"t-{first}"]
 
 
-async def test_split_parent_stays_split(ledger: Ledger, changes: ChangeLedger) -> None:
-    """A rejected parent stays split and waits for a rejected part, and its drop suspends that part."""
-    parent = await changes.queued()
-    await ledger.tasks.split(ledger.origin(WORKER), parent, (WORKER, ""), [NewTask(text="a"), NewTask(text="b")])
-    for part in await changes.claim_all():
-        await changes.report(part, "landed")
-        await ledger.complete(part, WORKER)
-    await changes.start(parent)
-    await ledger.complete(parent, WORKER)
+async def test_split_task_precedes_its_evicted_parts(ledger: Ledger, changes: ChangeLedger) -> None:
+    """In any order of evictions, the outer task runs first and is completed last."""
+    for order in permutations(range(3)):
+        parent = await changes.queued()
+        part, sibling = await changes.split(parent)
+        inner, inner_sibling = await changes.split(part)
+        await changes.report(inner, "landed")
+        for n in (inner, inner_sibling, sibling, part, parent):
+            await changes.claim_all()
+            await ledger.complete(n, WORKER)
 
+        for index in order:
+            await changes.report((parent, part, inner)[index], "evicted")
+        for n in (parent, part, inner, part, parent):
+            assert await changes.claim_all() == [n]
+            await ledger.complete(n, WORKER)
+        await ledger.check()
+
+
+@pytest.mark.parametrize("ending", ["retry", "accept"])
+async def test_running_parts_wait_for_a_rejected_parent(ledger: Ledger, changes: ChangeLedger, ending: str) -> None:
+    """They continue when a failed revision has been retried, or when the user accepts the change as it is."""
+    parent = await changes.queued()
+    parts = await changes.split(parent)
     await changes.reject(parent)
-    await changes.reject(part)
+    assert await changes.claim_all() == [parent]
+
+    if ending == "retry":
+        await ledger.fail(parent, WORKER)
+        await ledger.retry(parent)
+        assert await changes.claim_all() == [parent]
+        await ledger.complete(parent, WORKER)
+    else:
+        await changes.ask(parent)
+        await changes.answer(parent, accept=True)
+
+    await ledger.check()
+    assert await changes.claim_all() == parts
     task = await ledger.get(parent)
-    assert (task.is_split, task.open_dependencies) == (True, [f"t-{part}"])
+    assert (task.is_split, task.waits_for) == (True, 2)
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+async def test_drop_suspends_the_parts(ledger: Ledger, changes: ChangeLedger, *, is_rejected: bool) -> None:
+    """The unfinished parts of a dropped task wait for an answer, and for nothing else."""
+    parent = await changes.queued()
+    part, _ = await changes.split(parent)
+    if is_rejected:
+        await changes.reject(parent)
     await changes.drop(parent)
-    assert (await ledger.get(part)).question
+    await changes.answer(part, text="Continue")
+
+    await ledger.check()
+    assert await changes.claim_all() == [part]
 
 
 async def test_drop_lets_the_user_decide(ledger: Ledger, changes: ChangeLedger) -> None:

@@ -165,13 +165,15 @@ async def test_a_split_task_revises_its_own_change(backlog: Backlog) -> None:
 
 
 async def test_the_evicted_change_of_a_split_task_returns(backlog: Backlog) -> None:
-    """Its agent repairs it, and its parts are neither created nor run again."""
+    """Its agent repairs it before the part that needs it is replayed, and it is completed after that part."""
+    check = "[ -e api ] || [ ! -e t-2 ]"
     await backlog.add(f"if again; then keep_both_sides list; else echo mine > list; touch api; {SPLIT}; fi")
-    await backlog.work()
+    await backlog.work(check=check)
     commit_files(backlog.shop, {"list": "theirs\n"})
 
-    assert await backlog.work() == 0
+    assert await backlog.work(check=check) == 0
 
+    assert (await backlog.get("t-1"))["completedAt"] >= (await backlog.get("t-2"))["completedAt"]
     assert (backlog.files, backlog.runs) == (["api", "list", "t-2", "t-3"], ["t-1", "t-2", "t-3", "t-1"])
 
 

@@ -66,7 +66,10 @@ local function finish(t, status, field, value)
   t.finished_ms = now_ms
   redis.call('ZADD', k_finished, now_ms, t.n)
   if t.dead then redis.call('ZADD', k_dead, now_ms, t.n) end
-  if status == 'completed' then redis.call('SETBIT', k_done, t.n, 1) end
+  if status == 'completed' then
+    t.options.precedes_parts = nil -- see split_tasks.lua
+    redis.call('SETBIT', k_done, t.n, 1)
+  end
   store_task(t, field, value)
   if redis.call('EXISTS', k_waits(t.n), k_stuck(t.n)) > 0 then settle(t.n) end -- few tasks have dependents
 end

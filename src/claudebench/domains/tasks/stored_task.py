@@ -50,6 +50,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     is_counted: bool = False  # included in the count of unfinished tasks with its type and roles
     placed_ms: int = 0  # when the scheduler reserved the task for a worker that has not started it
     split_epoch: int = 0  # the epoch in which its holder split the task
+    precedes_parts: bool = False  # its parts wait for it, see `core/ledger/split_tasks.lua`
     is_asking: bool = False  # the task waits for an answer, and its `result` is the question
 
 

@@ -164,7 +164,10 @@ async def renew(request: model.TaskRenewRequest, context: Context, tasks: TaskSt
 
 @handler("task.complete", right="work", consistency=LINEARIZABLE, policy=UNLIMITED)
 async def complete(request: model.TaskCompleteRequest, context: Context, tasks: TaskStore) -> model.TaskFinishResult:
-    """Complete a task. Repeating the call returns the same reply."""
+    """Complete a task. Repeating the call returns the same reply.
+
+    If the parts of a split task have waited for its revised change, the task is instead released to wait for them.
+    """
     origin = context.origin(request.instance_id or "")
     return context.record_change(await tasks.complete(origin, request.number, request.fence, bytes(request.result)))
 

@@ -1,6 +1,6 @@
 -- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
 --
--- uses  presence sweep transitions ownership changes refuse event
+-- uses  presence sweep transitions ownership changes reopening split_tasks refuse event
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
@@ -37,8 +37,10 @@ if accept == '1' and question.kind ~= 'no change' and not has_rejected_work then
 end
 
 if text ~= '' then add_comment(n, by, text) end
-if accept == '1' then
-  if c and c.landed_revision > 0 then keep_as_it_is(c) end
+if accept == '1' and c and c.landed_revision > 0 then keep_as_it_is(c) end
+if accept == '1' and resume_parts(t) then
+  renew_dependencies(t)
+elseif accept == '1' then
   local result = cjson.encode({summary = question.text, acceptedBy = by})
   finish(t, 'completed', 'result', result)
   local payload = '{' .. task_members(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'

@@ -1,7 +1,7 @@
 -- complete: completes a task for its holder. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep transitions ownership refuse event
+-- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)
@@ -10,6 +10,11 @@ if is_repeat(t, instance, epoch, 'completed') then return {last_position(), t.st
 local refusal = not_holder(t, instance, epoch, 'completed')
 if refusal then return refusal end
 
+if resume_parts(t) then
+  release_or_fail(t, 'split')
+  renew_dependencies(t)
+  return {last_position(), t.status, t.finished_ms}
+end
 finish(t, 'completed', 'result', result)
 local fenced = epoch ~= '' and 'true' or 'false'
 local result_json = result ~= '' and result or 'null,"resultGiven":false'

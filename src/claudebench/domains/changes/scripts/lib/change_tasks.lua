@@ -1,5 +1,5 @@
 -- change_tasks: what a rejection, an eviction or a drop does to the change's task and to its dependents.
--- uses  clock task queue dependencies ownership attempts reopening agent_sessions event
+-- uses  clock task queue dependencies ownership attempts reopening split_tasks agent_sessions event
 -- KEYS  task asking dependents waits stuck
 
 -- Takes an unfinished task from its holder, if it has one. This uses no attempt.
@@ -38,12 +38,33 @@ local function ask_about_drop(t, dropped)
   emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
 end
 
--- Makes a task pending, whatever its status, and makes its unfinished dependents wait for it. A task that was split
--- stays split. Returns the numbers of its dependencies that were dropped.
+-- Makes the uncompleted parts of `parent`, and their parts, wait for task t.
+local function hold_back_parts(t, parent)
+  for _, number in ipairs(dependencies_of(parent)) do
+    local part = load_task(number)
+    if part and is_part_of(part, parent) then
+      hold_back_parts(t, part)
+      if part.status ~= 'completed' then
+        release_if_held(part, 'dependency reopened')
+        reverse_dependency(t, part)
+        wait_again(part, t.n)
+      end
+    end
+  end
+end
+
+-- Makes a task pending, whatever its status, and makes its unfinished dependents and parts wait for it. A task that was
+-- split stays split. Returns the numbers of its dependencies that were dropped.
 local function send_back(t, why)
   release_if_held(t, why)
   local dropped = renew_dependencies(t)
   if finished(t) then reopen(t) end
+  wait_for_ancestors(t)
+  if t.options.split_epoch then
+    t.options.precedes_parts = true
+    store_task(t)
+    hold_back_parts(t, t)
+  end
   for _, dependent in ipairs(unfinished_dependents(t)) do
     release_if_held(dependent, 'dependency reopened')
     wait_again(dependent, t.n)

@@ -1,5 +1,5 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
--- uses  task queue refuse dependencies changes reopening
+-- uses  task queue refuse dependencies changes reopening split_tasks
 -- KEYS  task own dead finished comments waits stuck dependents ls labelled children asking
 
 -- In the checks below, `instance` and `epoch` are '' if the caller did not send them. `status` is the status that
@@ -68,8 +68,9 @@ end
 
 -- Starts a finished task afresh, and returns the event's position. Call refuse_reopen first.
 local function retry_task(t)
-  t.options.split_epoch = nil
+  if not t.options.precedes_parts then t.options.split_epoch = nil end -- otherwise its parts still wait for it
   renew_dependencies(t)
+  wait_for_ancestors(t)
   return reopen(t)
 end
 
