@@ -64,7 +64,7 @@ async def add_unfinished_changes(backlog: Backlog) -> None:
 
 
 async def test_a_rejection_reaches_a_change_that_has_not_landed(backlog: Backlog) -> None:
-    """Whether it is being checked, waits or is being written, only its revision lands."""
+    """Whether it is being checked, waits or is being written, only its revision lands, from the same conversation."""
     await add_unfinished_changes(backlog)
 
     async with backlog.working("--agents", "3", check=HELD_CHECK):
@@ -76,6 +76,7 @@ async def test_a_rejection_reaches_a_change_that_has_not_landed(backlog: Backlog
 
     assert backlog.files == ["list", "slow", "t-1", "t-2", "t-3"]
     assert len(backlog.runs) == 6
+    assert backlog.count_conversations("t-3") == 1
 
 
 async def test_a_drop_reaches_a_change_that_has_not_landed(backlog: Backlog) -> None:

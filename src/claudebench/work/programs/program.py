@@ -11,7 +11,7 @@ import msgspec
 from claudebench.work.programs.arguments import fill_arguments
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
 
@@ -23,12 +23,14 @@ class Assignment(NamedTuple):
         directory: where the program runs.
         prompt: the task as a text for a coding agent. It is untrusted, because it contains the task's text.
         conversation: the conversation of an earlier run to resume, or ''.
+        on_conversation: receives the id of this run's conversation as soon as the program prints it.
     """
 
     task: Mapping[str, Any]
     directory: Path
     prompt: str = ""
     conversation: str = ""
+    on_conversation: Callable[[str], None] | None = None
 
 
 class Launch(NamedTuple):

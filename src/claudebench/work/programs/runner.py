@@ -174,7 +174,7 @@ class ProgramRunner:
 
         def read(line: str) -> str | None:
             """Translate a line of output, and stop the program if the line shows a usage limit."""
-            text = program.read(line, ending)
+            text = _read_line(program, assignment, line, ending)
             if ending.limit_resets_at is not None and is_running and not limit.expired():
                 limit.reschedule(0)  # some agents would wait for the reset, and keep the task
             return text
@@ -288,6 +288,15 @@ class ProgramRunner:
                     log.warning("%s; trying again", error)
                 is_logged = True
                 await asyncio.sleep(RETRY_S)
+
+
+def _read_line(program: Program, assignment: Assignment, line: str, ending: Ending) -> str | None:
+    """Translate a line as `Program.read` does, and report the conversation's id if the line has a new one."""
+    known_conversation = ending.conversation
+    text = program.read(line, ending)
+    if assignment.on_conversation and ending.conversation != known_conversation:
+        assignment.on_conversation(ending.conversation)
+    return text
 
 
 def _task_variables(job: Job) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from claudebench.identity import OWNER, member_of
@@ -106,7 +107,8 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     conversation = state.conversation if previous_agent == program.name else ""
     rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
     prompt = write_prompt(task, attempt.change, worktree, rule, is_resumed=bool(conversation))
-    assignment = Assignment(task, worktree.directory, prompt, conversation)
+    # The id is saved at once, because the run can be cancelled or killed.
+    assignment = Assignment(task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree))
 
     state.agent = program.name
     state.conversation = conversation
@@ -131,13 +133,15 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
 
     # A limit can stop an agent before it prints its conversation id. The earlier id is then still valid.
     hit_limit = ending.limit_resets_at is not None or ending.is_over_budget
-    if ending.conversation:
-        state.conversation = str(ending.conversation)  # it comes from the agent's JSON, and must load again
-    elif not hit_limit:
-        state.conversation = ""
-    worktree.save_state()
+    if ending.conversation or not hit_limit:
+        _save_conversation(worktree, ending.conversation)
     failed_to_resume = conversation and ending.code != 0 and not state.conversation
     return None if failed_to_resume else ending
+
+
+def _save_conversation(worktree: Worktree, conversation: str) -> None:
+    worktree.state.conversation = str(conversation or "")  # it comes from the agent's JSON, and must load again
+    worktree.save_state()
 
 
 async def _read_task(programs: ProgramRunner, job: Job, state: RoundState) -> dict[str, Any]:
