@@ -83,6 +83,8 @@ async def test_a_conflict_goes_back_and_its_markers_never_land(backlog: Backlog)
     assert git(backlog.shop, "show", f"{LANDED}:list") == "one\ntwo"
     assert backlog.runs.count("t-2") == 3
     assert backlog.received("t-2")["feedback"]["files"] == ["list"]
+    assert "markers are still in it" in backlog.prompt("t-2")
+    assert len(backlog.texts("conflict")) == 2
     assert (await backlog.get("t-2"))["attempts"] == 1
 
 

@@ -154,6 +154,16 @@ async def test_a_retry_after_a_drop_starts_without_the_unfinished_revision(backl
     assert git(backlog.shop, "show", git(backlog.shop, "rev-parse", "--branches=*-kept-*") + ":secret") == "key\nmore"
 
 
+async def test_a_split_task_reports_one_landing(backlog: Backlog) -> None:
+    """After its parts, it is reported as completed."""
+    await backlog.add(f"touch api; {SPLIT}")
+
+    assert await backlog.work() == 0
+
+    events = [entry["event"] for entry in backlog.events if entry.get("id") == "t-1"]
+    assert (events.count("landed"), events[-1]) == (1, "completed")
+
+
 async def test_a_split_task_revises_its_own_change(backlog: Backlog) -> None:
     """After a rejection, its parts are neither created nor run again."""
     await backlog.add(f"if rejected; then mv draft final; else touch draft; {SPLIT}; fi")

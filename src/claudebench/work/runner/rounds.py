@@ -172,9 +172,11 @@ class TaskRounds:
         await attempt.update_change(ChangeState.WORKING)
         conflicts = await self._worktree.update(tip, restore=[commit.id for commit in self._evicted])
         self._evicted = []
-        if conflicts:
+        feedback = describe_conflict(conflicts, earlier=self._state.feedback)
+        is_reported = feedback["files"] == self._state.feedback.get("files")  # the agent has left their markers
+        if conflicts and not is_reported:
             phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
-            self._enter(phase, describe_conflict(conflicts, earlier=self._state.feedback))
+            self._enter(phase, feedback)
             attempt.reporter.report(self._job, "conflict", f"{self._back_with_agent}: {list_names(conflicts)}")
 
     async def _submit(self, snapshot: Snapshot) -> LandingVerdict:

@@ -70,8 +70,6 @@ class MergeQueueRunner:
         self._failed_repairs = 0
         change = attempt.change
         details = change.details or CodeChange()
-        if change.is_done:
-            self._reporter.report(job, "landed", _describe_landing(job, details))
         # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `isSplit`.
         if parts := attempt.planned_parts:
             if not job.task.get("isSplit"):
@@ -143,6 +141,10 @@ class MergeQueueRunner:
         elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
             async with self._worktrees.check_out(job.task, tip) as worktree:
                 await self._clean_up(attempt, worktree)
+        if change.is_done and job.task.get("isSplit"):  # its landing was reported before its parts ran
+            self._reporter.report(job, "completed", PARTS_COMPLETED)
+        elif attempt.change.is_done:
+            self._reporter.report(job, "landed", _describe_landing(job, attempt.change.details or CodeChange()))
         return attempt
 
     async def _read_change(self, job: Job) -> ChangeRecord:
