@@ -179,12 +179,33 @@ async def test_a_drop_asks_before_it_affects_other_work(morning: Morning) -> Non
     await morning.client.call("task.create", text="touch b", dependsOn=["t-1"])
 
     warning = (await morning.review("drop", "t-1", code=CONFLICT)).err
-    assert "t-2 has a conflict in a, and would go back to the queue\nt-3 depends on it" in warning
+    assert "t-2 changes the same lines in a, and would go back to its agent\nt-3 depends on it" in warning
     assert await morning.status("t-1") == "completed"
 
     await morning.review("drop", "t-1", "--yes")
     assert await morning.groups() == {"t-2": "evicted", "t-3": "question"}
     assert "it has a conflict in a" in (await morning.review()).out
+
+
+async def test_a_drop_states_that_a_landed_dependant_needs_an_answer(morning: Morning) -> None:
+    """The warning and the result agree with what review lists afterwards."""
+    await morning.client.call("task.create", text="touch a")
+    await morning.client.call("task.create", text="touch b", dependsOn=["t-1"])
+    await morning.work()
+
+    warning = (await morning.review("drop", "t-1", code=CONFLICT)).err
+    assert "t-2 depends on t-1, and would wait for your decision" in warning
+    assert "t-2 depends on t-1, and waits for your decision" in (await morning.review("drop", "t-1", "--yes")).out
+    assert await morning.groups() == {"t-2": "question"}
+
+
+async def test_a_drop_names_the_branch_of_work_that_never_landed(morning: Morning) -> None:
+    """That is the branch of the task's worktree."""
+    await morning.work("touch needs-a")
+
+    _, branch = (await morning.review("drop", "t-1")).out.split("its work is saved on ")
+
+    assert morning.files(branch.strip()) == ["needs-a"]
 
 
 async def test_a_drop_holds_if_the_rebuild_pauses(morning: Morning) -> None:

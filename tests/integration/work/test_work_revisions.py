@@ -97,6 +97,18 @@ async def test_a_drop_reaches_a_change_that_has_not_landed(backlog: Backlog) -> 
         assert git(backlog.shop, "show", f"{branch}:{task_id}.draft") == task_id
 
 
+async def test_the_dependant_of_a_dropped_change_is_reported_as_waiting(backlog: Backlog) -> None:
+    """The worker that evicts it does not promise that it continues."""
+    await backlog.add("")
+    await backlog.add("", dependsOn=["t-1"])
+    await backlog.work()
+    await backlog.decide("change.drop", "t-1")
+
+    await backlog.work()
+
+    assert "t-2 depends on t-1. It waits for your decision" in backlog.texts("evicted")[0]
+
+
 async def test_an_old_worktree_cannot_bring_dropped_work_back(backlog: Backlog) -> None:
     """A task that began on top of the dropped change lands without it, also after its own commit and a repair."""
     await backlog.add("echo key > secret")

@@ -42,7 +42,7 @@ def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
 
 def warn_of_drop(preview: DropPreview) -> Iterator[str]:
     """Yield what a drop would do to other work."""
-    yield from _warn_of_evictions(preview.evictions)
+    yield from _describe_evictions(preview.evictions, is_preview=True)
     for task in preview.dependents:
         yield f"{task.id} depends on it, and would wait for your decision: {shorten(task.text)}"
 
@@ -70,7 +70,7 @@ def warn_of_merge(preview: MergePreview) -> Iterator[str]:
         yield "to read the changes, type: claudebench review --diff"
     for omitted in list_affected(preview.proposal.left_out):
         yield f"{omitted.id} would be left out: it {omitted.reason}"
-    yield from _warn_of_evictions(list_affected(preview.proposal.evictions))
+    yield from _describe_evictions(list_affected(preview.proposal.evictions), is_preview=True)
 
 
 def describe_merge(merge: ReviewMerge) -> Iterator[str]:
@@ -95,13 +95,15 @@ def describe_merge(merge: ReviewMerge) -> Iterator[str]:
         yield merge.problem
 
 
-def _warn_of_evictions(evictions: list[AffectedChange]) -> Iterator[str]:
+def _describe_evictions(evictions: list[AffectedChange], *, is_preview: bool = False) -> Iterator[str]:
     for change in evictions:
-        outcome = "go back to the queue" if change.state is ChangeState.EVICTED else "be set aside"
-        yield f"{change.id} {change.reason}, and would {outcome}"
-
-
-def _describe_evictions(evictions: list[AffectedChange]) -> Iterator[str]:
-    for change in evictions:
-        outcome = "back in the queue" if change.state is ChangeState.EVICTED else "set aside"
-        yield f"{change.id} {change.reason}, and is {outcome}"
+        reason = f"changes the same lines in {list_names(change.conflicts)}" if change.conflicts else change.reason
+        if change.state is not ChangeState.EVICTED:
+            outcome = "would be set aside" if is_preview else "is set aside"
+        elif change.needs_answer:
+            outcome = "would wait for your decision" if is_preview else "waits for your decision"
+        elif change.conflicts:
+            outcome = "would go back to its agent" if is_preview else "goes back to its agent"
+        else:
+            outcome = "would go back to the queue" if is_preview else "is back in the queue"
+        yield f"{change.id} {reason}, and {outcome}"

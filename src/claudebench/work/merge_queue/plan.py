@@ -66,6 +66,7 @@ class RebuildPlanner:
         removed_revisions = {removal.change.id: removal.change.revision for removal in removals}
         withdrawn = {ChangeState.DROPPED, ChangeState.EVICTED}
         absent_tasks = {removal.change.name for removal in removals if removal.state in withdrawn}
+        dropped_tasks = {removal.change.name for removal in removals if removal.state is ChangeState.DROPPED}
         steps = []
         tree = await self._replayer.tree_of(view.tips.target)
         for commit in view.commits:
@@ -73,7 +74,8 @@ class RebuildPlanner:
             if commit.revision <= removed_revisions.get(change.id, 0):
                 continue
             if needed := sorted(absent_tasks.intersection(change.record.depends_on)):
-                return _evict(change, f"depends on {list_names(needed)}")
+                eviction = _evict(change, f"depends on {list_names(needed)}")
+                return eviction._replace(needs_answer=not dropped_tasks.isdisjoint(needed))
             merged = await self._replayer.apply(commit, tree)
             if merged.conflicts:
                 return _evict(change, f"has a conflict in {list_names(merged.conflicts)}", merged.conflicts)

@@ -242,6 +242,17 @@ class MergeQueue:
                 await self.refs.save(branch, commit)
         unrecorded = [removal for removal in removals if not removal.is_recorded]
         await self.records.record([removal.change.outcome(removal.state, removal.reason) for removal in unrecorded])
-        for change, state, reason, _ in unrecorded:
-            ending = "It returns to the queue" if state is ChangeState.EVICTED else "It needs you"
-            self._reporter.announce(state, f"{change.name} {reason}. {ending}, and is saved on {change.saved_branch}.")
+        for removal in unrecorded:
+            self._reporter.announce(removal.state, _describe_removal(removal))
+
+
+def _describe_removal(removal: ChangeRemoval) -> str:
+    if removal.state is not ChangeState.EVICTED:
+        outcome = "needs you"
+    elif removal.needs_answer:
+        outcome = "waits for your decision"
+    elif removal.conflicts:
+        outcome = "goes back to its agent"
+    else:
+        outcome = "returns to the queue"
+    return f"{removal.change.name} {removal.reason}. It {outcome}, and is saved on {removal.change.saved_branch}."

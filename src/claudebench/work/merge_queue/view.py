@@ -71,12 +71,16 @@ class SeriesChange(NamedTuple):
 
 
 class ChangeRemoval(NamedTuple):
-    """A change that leaves the series. `reason` continues a sentence that starts with the change's name."""
+    """A change that leaves the series. `reason` continues a sentence that starts with the change's name.
+
+    With `needs_answer`, it depends on a dropped change, so the user decides whether its task continues.
+    """
 
     change: SeriesChange
     state: ChangeState
     reason: str
     conflicts: Sequence[str] = ()
+    needs_answer: bool = False
 
     @property
     def is_recorded(self) -> bool:

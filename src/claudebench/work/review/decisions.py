@@ -35,12 +35,14 @@ class DependentTask(msgspec.Struct):
     text: str
 
 
-class AffectedChange(msgspec.Struct):
-    """A change that is left out of a merge, or leaves the series. `reason` continues a sentence after its id."""
+class AffectedChange(msgspec.Struct, rename="camel"):
+    """A change that is left out of a merge, or leaves the series. `ChangeRemoval` describes the fields."""
 
     id: str
     reason: str
     state: ChangeState
+    conflicts: list[str]
+    needs_answer: bool
 
 
 class ReviewRejection(msgspec.Struct, rename="camel", kw_only=True):
@@ -156,6 +158,8 @@ async def drop(client: Client, series: ReviewedSeries, preview: DropPreview, aut
         only_closed=preview.only_closes,
         dependents=preview.dependents,
     )
+    if not result.branch and change.task:  # work that has not landed stays on its worktree's branch
+        result.branch = read_item(change.task).branch
     if in_git:
         try:
             rebuilt = await queue.rebuild()
@@ -202,8 +206,17 @@ async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> Revie
 
 
 def list_affected(removals: Iterable[ChangeRemoval]) -> list[AffectedChange]:
-    """Return the name, the reason and the new state of each removal."""
-    return [AffectedChange(removal.change.name, to_utf8(removal.reason), removal.state) for removal in removals]
+    """Return the removals as review prints them."""
+    return [
+        AffectedChange(
+            id=removal.change.name,
+            reason=to_utf8(removal.reason),
+            state=removal.state,
+            conflicts=[to_utf8(path) for path in removal.conflicts],
+            needs_answer=removal.needs_answer,
+        )
+        for removal in removals
+    ]
 
 
 def _identify(series: ReviewedSeries | None, change: NamedChange) -> dict[str, Any]:
