@@ -169,6 +169,15 @@ async def test_former_holder_is_fenced(ledger: Ledger, changes: ChangeLedger) ->
     assert (await changes.store.measure(ledger.workspace)).queued == 0
 
 
+async def test_late_landing_of_an_earlier_revision(changes: ChangeLedger) -> None:
+    """The change reads as landed, whatever its holder reports about a later revision."""
+    n = await changes.queued()
+    await changes.update(n, "queued", revision=2)
+
+    assert (await changes.report(n, "landed", revision=1)).state == "landed"
+    assert (await changes.update(n, "working")).state == "landed"
+
+
 async def test_terms_fence_rebuilds(ledger: Ledger, changes: ChangeLedger) -> None:
     """A term is refused after a later one and after a data loss, and new terms start above all lost ones."""
     first = await changes.begin()

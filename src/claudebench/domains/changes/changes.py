@@ -73,7 +73,7 @@ async def update(request: model.ChangeUpdateRequest, context: Context, changes: 
     """Record the progress of a task's change. Only the task's holder can.
 
     Omitted fields keep their values, but a new state clears `reason`. The reply has no diff. If the holder loses
-    the task, a queued or checking change is reported as `working`.
+    the task, a queued or checking change is reported as `working`. A landed or merged change stays as it is.
     """
     return context.record_change(await changes.update(context.origin(), request))
 

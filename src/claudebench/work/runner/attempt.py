@@ -69,6 +69,8 @@ class CodingAttempt:
 
     async def update_change(self, state: ChangeState, **fields: Any) -> None:
         """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""
+        if self.change.is_done:  # an earlier revision has landed meanwhile
+            return
         holder = {"taskId": self.job.id, "epoch": self.job.epoch, "series": self.queue.records.series}
         reply = await self.programs.call("change.update", state=state, **holder, **fields)
         self.change = msgspec.convert(reply, ChangeRecord)

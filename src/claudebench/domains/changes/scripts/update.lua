@@ -40,6 +40,11 @@ local function add_dependencies(t, task_ids)
   index_dependencies(t)
 end
 
+local function reply(c)
+  local details = redis.call('HGET', k_changedetails(c.id), 'details')
+  return {last_position(), cmsgpack.pack(c), details, is_repeatable = true}
+end
+
 local update = cmsgpack.unpack(packed_update)
 local t = find_task(update.task_id)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
@@ -47,6 +52,10 @@ local s = load_series(update.series)
 local c = change_of(t) or new_change(change_id_of(t), s.name, t)
 local refusal = refuse_unless_holder(t, update.epoch) or refuse_series(s) or refuse_more_changes(c.listed_in and 0 or 1)
 if refusal then return refusal end
+
+-- An earlier revision can land after its worker has lost the task. The new holder's revision is then not needed.
+local has_landed = c.state == 'landed' or c.state == 'merged'
+if has_landed and c.landed_revision > c.dropped_revision then return reply(c) end
 
 local revision = math.max(c.revision, update.revision or 0)
 local is_new_attempt = c.epoch ~= t.epoch
@@ -67,5 +76,4 @@ if update.depends_on then add_dependencies(t, update.depends_on) end
 store_series(s)
 save_change(c, update.details)
 if is_transition then emit_change(c, c.state, c.revision) end
-local details = redis.call('HGET', k_changedetails(c.id), 'details')
-return {last_position(), cmsgpack.pack(c), details, is_repeatable = true}
+return reply(c)

@@ -27,7 +27,7 @@ local function apply_landing(c, outcome, is_newly_landed)
     c.merged_into = ''
     c.is_unaccepted = nil
   end
-  if accepts_revision(c, outcome.revision) and outcome.revision == c.revision then
+  if accepts_revision(c, outcome.revision) and outcome.revision == c.landed_revision then
     enter_state(c, 'landed', outcome.reason)
   end
   return 'landed'
