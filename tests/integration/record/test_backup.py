@@ -28,6 +28,7 @@ from tests.scripts.private_store import private_store
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 from tests.support.archives import unpack_files
 from tests.support.processes import working_in
+from tests.support.sample_changes import SERIES, add_landed, sample_change
 from tests.support.stores import engine_folder, python_path
 from tests.support.tables import for_each_row
 
@@ -128,6 +129,33 @@ async def test_a_stopped_server_is_backed_up_too(server: Server, client: RawClie
         async with serve(data_dir) as running, running.client() as connected:
             assert await texts(connected) == {"kept"}
     assert not [name for name in file_names(tmp_path) if "backup" in name or "restoring" in name]
+
+
+async def read_changes(client: RawClient) -> list[Any]:
+    """Return the changes t-1 to t-3 with their diffs, and then their series with its open changes."""
+    changes = [await client.call("change.get", id=task_id, diff=True) for task_id in ("t-1", "t-2", "t-3")]
+    return [*changes, await client.call("change.list", series=SERIES)]
+
+
+async def test_changes_survive_a_restore_and_a_restart(server: Server, client: RawClient, tmp_path: Path) -> None:
+    """Records, diffs and the series are unchanged, and rejected or dropped revisions are still refused."""
+    for text in ("landed", "rejected", "dropped"):
+        await add_landed(client, text, sample_change())
+    async with server.client(token=server.operator_token) as user:
+        rejected = await user.call("change.reject", id="t-2", reason="Rename it")
+        dropped = await user.call("change.drop", id="t-3")
+    before = await read_changes(client)
+    revisions = [{"id": change["id"], "revision": 1} for change in before[:3]]
+    await take_backup(server, tmp_path / "b")
+    await server.stop()
+
+    await restore_backup(tmp_path / "b", tmp_path / "other")
+    for data_dir in (tmp_path / "other", server.data_dir):
+        async with serve(data_dir) as running, running.client() as connected:
+            assert await read_changes(connected) == before
+            term = (await connected.call("change.begin_rebuild", series=SERIES))["term"]
+            reply = await connected.call("change.confirm", series=SERIES, term=term, revisions=revisions)
+            assert reply["refused"] == [rejected["id"], dropped["id"]]
 
 
 async def test_backups_can_run_at_the_same_time(server: Server, tmp_path: Path) -> None:
