@@ -61,6 +61,7 @@ NO_INDEX = {
     "open_changes",
     "closed_changes",
     "queued_changes",
+    "aside_changes",
     "series_age",
 }
 DEAD_LETTERS_MAX = 10_000
@@ -555,6 +556,8 @@ def _changes(found: Snapshot) -> Iterator[str]:
             wanted[f"open_changes:{change['series']}"].add(id_)
         if change["state"] in {"queued", "checking"}:
             wanted["queued_changes"].add(id_)
+        if change["state"] in {"set_aside", "probably_merged"}:
+            wanted["aside_changes"].add(id_)
     listed = {key: set(index) for key, index in found.indexes.items() if key.partition(":")[0].endswith("_changes")}
     if listed != wanted:
         yield f"the lists of changes are {listed}, the records say {wanted}"
