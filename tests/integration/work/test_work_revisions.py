@@ -210,3 +210,16 @@ async def test_a_task_that_is_only_split_needs_no_review(backlog: Backlog) -> No
     assert backlog.runs == ["t-1", "t-3", "t-4", "t-2"]
     assert sorted((await backlog.change("t-2"))["dependsOn"]) == ["t-1", "t-3", "t-4"]
     assert "t-1" not in (await backlog.review()).out
+
+
+@pytest.mark.parametrize("removal", ["git rm -q .env; git commit -q --amend -m fixed", "git reset -q --hard main"])
+async def test_a_correction_that_rewrites_the_rejected_commit(backlog: Backlog, removal: str) -> None:
+    """What an agent removes from its own commit with git leaves the series, and the work of others stays."""
+    await backlog.add("touch earlier")
+    await backlog.add(f"if rejected; then {removal}; touch example; else seq 9 > .env; fi; touch code")
+    await backlog.work()
+    await backlog.reject("t-2")
+
+    assert await backlog.work() == 0
+
+    assert backlog.files == ["code", "earlier", "example", "list"]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.merging.three_way import merge
+from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 FORMER_TIPS_MAX = 2_000
 UPSTREAMS_MAX = 8
+OWN_COMMITS_MAX = 20
 
 
 async def find_upstreams(git: Git, project: Project, base: str, work: str) -> list[str]:
@@ -31,8 +32,8 @@ async def find_upstreams(git: Git, project: Project, base: str, work: str) -> li
     return upstreams.split()[:UPSTREAMS_MAX]
 
 
-async def choose_base(git: Git, base: str, upstreams: list[str], tree: str) -> str:
-    """Return a commit with all the work of others that `tree` contains.
+async def choose_base(git: Git, base: str, upstreams: list[str], tree: str, change_id: str) -> str:
+    """Return a commit with all the work of others that `tree` contains, and with the task's own landed work.
 
     The history alone does not show that: a hard and a soft reset leave the same history, and a rebase copies dropped
     commits as if they were the agent's. So the candidate that is closest to the files wins.
@@ -42,9 +43,26 @@ async def choose_base(git: Git, base: str, upstreams: list[str], tree: str) -> s
     upstream = upstreams[0]
     for other in upstreams[1:]:
         upstream = await _join(git, upstream, other)
-    candidates = dict.fromkeys([upstream, await _join(git, upstream, base), base])
+    with_own_commits = await _add_own_commits(git, upstream, base, change_id)
+    candidates = dict.fromkeys([with_own_commits, await _join(git, upstream, base), base])
     distances = {candidate: await _measure_distance(git, candidate, tree) for candidate in candidates}
     return min(distances, key=lambda candidate: distances[candidate])
+
+
+async def _add_own_commits(git: Git, upstream: str, base: str, change_id: str) -> str:
+    """Return `upstream` with the change's landed commits that only `base` has.
+
+    An agent that amends or resets its rejected commit wants that content gone. The series still has it, so its removal
+    must be part of the correction.
+    """
+    trailer = f"Task-Change: {change_id}"
+    options = ("--reverse", f"--max-count={OWN_COMMITS_MAX}", "--min-parents=1", f"--grep=^{trailer}")
+    commits = await git.run("rev-list", *options, base, f"^{upstream}", "--")
+    for commit in commits.split():
+        merged = await cherry_pick(git, commit, f"{commit}^", upstream)
+        if not merged.conflicts:
+            upstream = await git.commit(merged.tree, f"Restore the landed work\n\n{trailer}", upstream)
+    return upstream
 
 
 async def _join(git: Git, first: str, second: str) -> str:

@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from claudebench.work.change import change_id_of
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import GitError
 from claudebench.work.merging.three_way import cherry_pick, merge
@@ -65,10 +66,13 @@ class Worktree:
     `lock` is a file descriptor. While it is open, no other program of the task starts.
     """
 
-    def __init__(self, files: WorktreeDirectory, project: Project, on_output: Callable[[bytes], None]) -> None:
+    def __init__(
+        self, files: WorktreeDirectory, project: Project, change_id: str, on_output: Callable[[bytes], None]
+    ) -> None:
         self._files = files
         self._git = files.git
         self._project = project
+        self._change_id = change_id
         self._on_output = on_output
         self.path = files.path
         self.branch = files.branch
@@ -304,7 +308,8 @@ class Worktree:
         base = self.base
         upstreams = await self._find_upstreams(parents)
         if upstreams != [base]:  # the agent has merged, rebased or reset
-            base = await choose_base(files.checkout.git, base, upstreams, await self._git.run("write-tree"))
+            staged = await self._git.run("write-tree")
+            base = await choose_base(files.checkout.git, base, upstreams, staged, self._change_id)
             if base not in upstreams:
                 parents.append(base)  # so that the next search finds it
         has_change = await self._unstage_foreign_files(base)
@@ -458,7 +463,7 @@ class Worktrees:
             async with self._lock(name, f"claudebench/{name}", task["createdAt"]) as files:
                 if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
-                worktree = Worktree(files, self.project, on_output)
+                worktree = Worktree(files, self.project, change_id_of(task["id"], task["createdAt"]), on_output)
                 try:
                     await worktree.open(start)
                     yield worktree
