@@ -84,7 +84,7 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     reflog of `target_ref` and by `bases`, the target commits that the series was built on.
 
     Raises:
-        MergeQueuePaused: the series has more than `SERIES_MAX` commits.
+        MergeQueuePaused: the series has more than `SERIES_MAX` commits, or a shallow clone lacks its start.
     """
     options = ("--topo-order", "--reverse", f"--max-count={BRANCH_COMMITS_MAX}")
     ahead = await read_log(git, [tip, f"^{target}"], *options)
@@ -92,6 +92,11 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     if not all(map(_is_task_work, ahead)):
         former_ids = await _find_former_commits(git, tip, target, target_ref, [*bases, *takeover.find_bases(ahead)])
         kept = [commit for commit in ahead if commit.id not in former_ids or _is_task_work(commit)]
+
+    # In a shallow clone, the oldest commit seems to have no parent. A rebuild would omit it and all before it.
+    has_root = any(not commit.parent for commit in kept)
+    if has_root and await git.run("rev-parse", "--is-shallow-repository") == "true":
+        raise MergeQueuePaused(f"This clone is shallow, and lacks the start of {LANDED}. Fetch the whole history.")
 
     settled_ids = takeover.find_settled(ahead)
     commits = [commit for commit in kept if commit.has_one_parent and commit.id not in settled_ids]

@@ -169,3 +169,15 @@ async def test_a_forced_push_to_the_target(team: Team) -> None:
     await one.land("t-1", {"x": "x"})
     git(remote, "update-ref", "refs/heads/main", "main^")
     assert two.new_files(await two.queue.tip()) == ["x"]
+
+
+async def test_a_shallow_clone_removes_nothing(team: Team) -> None:
+    """A clone that has only the end of the series pauses, and continues once it has the rest."""
+    remote, one, _ = team
+    _, tip = await one.land_each("x", "y")
+    git(remote.parent, "clone", "--quiet", "--depth=1", "--no-single-branch", remote.as_uri(), "shallow")
+    shallow = await open_shop(remote.parent / "shallow", one.client, "origin")
+    with pytest.raises(MergeQueuePaused, match="shallow"):
+        await shallow.queue.tip()
+    shallow.git("fetch", "--unshallow")
+    assert await shallow.queue.tip() == tip
