@@ -159,6 +159,7 @@ class SeriesReader:
         mentioned = {commit.change_id for commit in facts.commits}
         mentioned.update(islice(facts.target_revisions, RECENT_MERGES))
         records |= await self._records.find(sorted(mentioned - records.keys()))
+        facts = facts._replace(target_revisions=_without_forged(facts.target_revisions, records))
 
         view = SeriesView(tips=facts.tips, series=series, records=records, is_linear=facts.is_linear)
         on_branch = view.group(facts.commits)
@@ -271,6 +272,15 @@ class SeriesReader:
             if remaining := await self._find_remaining(view, change, facts):
                 state = ChangeState.EVICTED if record.awaits_revision else ChangeState.SET_ASIDE
                 view.removals.append(ChangeRemoval(remaining, state, f"was removed from {LANDED} by hand"))
+
+
+def _without_forged(target_revisions: dict[str, int], records: dict[str, ChangeRecord]) -> dict[str, int]:
+    """Leave out the revisions that a task has never submitted. They would make all its real ones count as merged."""
+    revisions = dict(target_revisions)
+    for record in records.values():
+        if record.task_id and revisions.get(record.id, 0) > record.revision:
+            del revisions[record.id]
+    return revisions
 
 
 def _report_trailers(view: SeriesView, target_revisions: dict[str, int]) -> None:
