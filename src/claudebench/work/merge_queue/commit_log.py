@@ -20,6 +20,8 @@ PATCH_SETTINGS = ("-c", "core.bigFileThreshold=2m", "-c", "core.quotePath=true",
 END_OF_PATCH = "\nend of patch\n"
 MODE = re.compile(r"^(old|deleted file|new|new file) mode \d+$", re.MULTILINE)
 BINARY_BLOBS = re.compile(r"^index (\w+)\.\.(\w+).*\nBinary files ", re.MULTILINE)
+USABLE_NAME = re.compile(r"""[^\x00- .,:;<>"'\\]""")  # git trims these characters from a name
+STRAY_BYTES_AS_LATIN_1 = {0xDC00 + byte: byte for byte in range(0x80, 0x100)}  # the keys come from `os.fsdecode`
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +77,12 @@ async def read_log(git: Git, revisions: Iterable[str], *options: str) -> list[Lo
 
 
 def _parse_commit(entry: str) -> LoggedCommit:
+    entry = entry.translate(STRAY_BYTES_AS_LATIN_1)  # as git does in a replay, which must keep the change's id
     ids, name, email, date, message = f"{entry}\n".split("\n", 4)
     commit_id, tree, *parents = ids.split()
     # Git reads a commit without a name or a date, but refuses to write one.
     author = {
-        "GIT_AUTHOR_NAME": name or "unknown",
+        "GIT_AUTHOR_NAME": name if USABLE_NAME.search(name) else "unknown",
         "GIT_AUTHOR_EMAIL": email,
         "GIT_AUTHOR_DATE": f"@{date or '0 +0000'}",
     }

@@ -147,3 +147,14 @@ async def test_digests_differ(
     ]
     ids += [graph.commit(graph.root, {"b": ""}), graph.commit(graph.root, {})]
     assert len(set(await digests(graph, *ids))) == len(ids)
+
+
+@for_each_row("author", ["; <a@b> 1 +0000", " <> 1 +0000", "J\xf6 <\xf6@b> 1 +0000"])
+async def test_commit_that_git_would_not_write(graph: CommitGraph, author: str) -> None:
+    """A commit with an unusable name, or with bytes that are not UTF-8, can be replayed and keeps its id."""
+    tree = await graph.git.resolve(f"{graph.root}^{{tree}}")
+    text = f"tree {tree}\nparent {graph.root}\nauthor {author}\ncommitter {author}\n\ncaf\xe9\n"
+    options = ("--literally", "-tcommit", "-w", "--stdin")
+    commit_id = await graph.git.run("hash-object", *options, stdin=text.encode("latin-1"))
+    (commit,) = await read_commits(graph.git, [commit_id])
+    assert (await graph.replay(commit, graph.root)).change_id == commit.change_id
