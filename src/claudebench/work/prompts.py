@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.model import LANDED
+from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -58,7 +59,7 @@ def write_prompt(
     sections.append(_describe_decision(change))
     if not worktree.is_new or feedback or change.saved_branch:
         sections.append(f"Work on this task has begun here. To see it: git status; git diff {worktree.base[:12]}")
-    if manifests := ", ".join(worktree.stale_manifests[:NAMES_MAX]):
+    if manifests := ", ".join(map(to_utf8, worktree.stale_manifests[:NAMES_MAX])):
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
     if not is_resumed:
         sections.append(RULES.format(check=check_rule))
@@ -91,7 +92,7 @@ def describe_conflict(files: list[str], *, has_markers_left: bool = False, earli
 
     If the `earlier` feedback is about a failure that is not repaired yet, it follows.
     """
-    files = files[:NAMES_MAX]
+    files = [to_utf8(path) for path in files[:NAMES_MAX]]
     cause = "Conflict markers are still in it" if has_markers_left else f"It conflicts with newer work on {LANDED}"
     text = (
         f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "

@@ -57,3 +57,10 @@ def test_a_conflict_does_not_hide_a_failed_check() -> None:
     assert "a.py" in feedback["text"]
     assert "`make test` fails" in feedback["text"]
     assert feedback["output"] == "1 failed"
+
+
+def test_a_conflict_in_a_file_whose_name_is_not_utf8() -> None:
+    """The feedback can be encoded, so that the agent can start."""
+    feedback = describe_conflict(["caf\udce9"])
+    assert feedback["files"] == ["caf?"]
+    assert b"caf?" in feedback["text"].encode()
