@@ -98,7 +98,8 @@ def describe_conflict(files: list[str], *, has_markers_left: bool = False, earli
         f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "
         f"each conflict last. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"
         "Git does not list them, and no git command is needed. A file without markers is binary, or was deleted on "
-        "one side; make sure that it is right. Then do whatever else the task still needs."
+        "one side; make sure that it is right. Your side may include lines of other tasks that the user has dropped "
+        "since; do not bring those back. Then do whatever else the task still needs."
     )
     output = ""
     if earlier and earlier.get("kind") != "conflict":
