@@ -107,3 +107,12 @@ async def test_a_check_that_outlasts_the_stop_is_ended(backlog: Backlog) -> None
     assert (backlog.landed, (await backlog.get("t-1"))["attempts"]) == ([], 0)
     assert await backlog.work() == 0
     assert backlog.landed == backlog.runs == ["t-1"]
+
+
+async def test_a_repair_task_that_needs_another_worker_is_refused(backlog: Backlog) -> None:
+    """The worker exits, instead of waiting for ever for a task that it cannot claim."""
+    commit_files(backlog.shop, {"bad": ""})
+    await backlog.add("rm bad", requires=["gpu"])
+    await backlog.add("touch new")
+
+    assert await backlog.work("--repair", "t-1") == 5

@@ -39,7 +39,8 @@ async def choose_repair_task(client: AsyncClient, task_id: str, target_name: str
             text = f"Make the check pass on {target_name}"
             task = await client.call("task.create", text=text, description=description, labels=[LABEL])
     is_waiting = "question" in task or task.get("openDependencies")
-    if task["status"] not in {"pending", "in_progress"} or is_waiting:
+    needs_other_worker = "type" in task or task["requires"]
+    if task["status"] not in {"pending", "in_progress"} or is_waiting or needs_other_worker:
         raise Conflict(f"{task['id']} cannot start the repair; to see why, type: claudebench task why {task['id']}")
     return str(task["id"])
 
