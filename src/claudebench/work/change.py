@@ -89,6 +89,8 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
         """Whether the task needs no more work: its latest landed revision is accepted, and in the series or merged."""
         if self.landed_revision <= max(self.rejected_revision, self.dropped_revision):
             return False
+        if self.state is ChangeState.PROBABLY_MERGED:  # another run would undo the reviewer's edit
+            return True
         return self.is_in_series or self.merged_revision >= self.landed_revision
 
     @property
