@@ -4,7 +4,8 @@ A commit is *certainly* merged if replaying it, alone or with the commits before
 also tried on the target's earlier commits, because the user may have edited the same lines since. Replays cost
 processes, so a comparison of the changed lines first selects the few that can succeed.
 
-A commit is *probably* merged if it no longer applies, and the target has an edited copy of it (`edited_copies.py`).
+A commit is *probably* merged if the target has an edited copy of it (`edited_copies.py`), and it no longer applies, or
+would only bring back lines that a later copied commit has removed.
 """
 
 from __future__ import annotations
@@ -104,6 +105,7 @@ async def _compare_content(
         return
 
     copied_indexes = await asyncio.to_thread(find_edited_copies, ours, theirs)
+    superseded_indexes = _find_superseded(ours, copied_indexes, target)
     unmerged_edits: set[LineEdit] = set()
     for index, (commit, patch) in enumerate(zip(commits, ours, strict=False)):
         if commit.id in merged.certain:
@@ -115,10 +117,26 @@ async def _compare_content(
         is_candidate = not is_needed and (has_copy or target.has_edits(edits))
         if is_candidate and await target.contains(commit.parent, commit.id, edits):
             merged.certain.add(commit.id)
-        elif has_copy and await target.conflicts_with(commit):
+        elif index in superseded_indexes or (has_copy and await target.conflicts_with(commit)):
             merged.probable.add(commit.id)
         else:
             unmerged_edits |= edits
+
+
+def _find_superseded(patches: list[Patch], copied_indexes: set[int], target: TargetVersions) -> set[int]:
+    """Return the indexes of the copied patches that the target has only in part, as later copied ones undo the rest.
+
+    Such a patch can apply without a conflict, but would only bring the undone lines back.
+    """
+    superseded = set()
+    later_edits: set[LineEdit] = set()
+    for index in sorted(copied_indexes, reverse=True):
+        edits = {edit for edit in _net_edits(patches[index]) if edit.has_words}
+        missing = {edit for edit in edits if not target.has_edits({edit})}
+        if missing != edits and any(edit.opposite in later_edits for edit in missing):
+            superseded.add(index)
+        later_edits |= edits
+    return superseded
 
 
 class TargetVersions:

@@ -52,6 +52,8 @@ async def verdicts(graph: CommitGraph, ids: list[str], target: str) -> str:
     ("changelog", [code(l3="a") | changelog("Add colour")], [code(l3="a") | changelog("Add color")], "p"),
     ("rewritten", [code(l3="draft()"), code(l3=TYPO), {"a": "a"}], [code(l3=FIXED) | {"a": "a"}], "ppc"),
     ("shortened", [code(l3=f"{TYPO}\nprint(debugging)"), code(l3=TYPO)], [code(l3=FIXED)], "pp"),
+    ("draft deleted", [code(l3=TYPO), {"a": "kept\n", "b": "draft\n"}, {"b": None, "c": "new\n"}],
+     [code(l3=FIXED) | {"a": "kept\n", "c": "new\n"}], "ppc"),
     ("formatter", [code(l3=FIXED)], [code(l3='log(\n    "received the order",\n    order,\n)')], "p"),
     ("same new file", [{"first": "draft\n"}], [{"first": "better\n"}], "p"),
     ("same new file, and more", [{"a": "draft\n"} | code(l3=TYPO)], [{"a": "better\n"}], "-"),
