@@ -179,7 +179,9 @@ class MergeQueue:
             if finding.state is ChangeState.LANDED:
                 finding.details = await self.describe(view.changes[finding.id])
                 finding.details.check = await self.checks.find_pass(view.tips.landed) or finding.details.check
-        await self.records.record(view.findings)
+        # An edited squash is only recognised as a whole. If the branch is deleted, later reads lack what is recorded.
+        probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
+        await self._remove(probable, view.findings)
         return await self.read()
 
     async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
@@ -229,8 +231,8 @@ class MergeQueue:
         details.summary = fit(read_summary(change.commits[-1].message), SUMMARY_BYTES_MAX)
         return details
 
-    async def _remove(self, removals: Sequence[ChangeRemoval]) -> None:
-        """Save changes on their branches, and then record that they leave the series."""
+    async def _remove(self, removals: Sequence[ChangeRemoval], findings: Sequence[ChangeOutcome] = ()) -> None:
+        """Save changes on their branches, and then record that they leave the series, together with `findings`."""
         for removal in removals:
             branch = removal.change.saved_branch
             commit = removal.change.commits[-1].id
@@ -241,7 +243,8 @@ class MergeQueue:
             else:
                 await self.refs.save(branch, commit)
         unrecorded = [removal for removal in removals if not removal.is_recorded]
-        await self.records.record([removal.change.outcome(removal.state, removal.reason) for removal in unrecorded])
+        outcomes = [removal.change.outcome(removal.state, removal.reason) for removal in unrecorded]
+        await self.records.record([*findings, *outcomes])
         for removal in unrecorded:
             self._reporter.announce(removal.state, _describe_removal(removal))
 
