@@ -145,6 +145,18 @@ def change_id_of(task_id: str, created_at: str) -> str:
     return hashlib.sha1(f"{task_id} {created_ms}".encode(), usedforsecurity=False).hexdigest()[:CHANGE_ID_LENGTH]
 
 
+def describe_progress(state: ChangeState, reason: str) -> str:
+    """Return what is happening to a held task's change, such as `is being checked`; '' if there is nothing to add."""
+    descriptions = {
+        ChangeState.WORKING: reason,
+        ChangeState.QUEUED: reason or "waits for its check",
+        ChangeState.CHECKING: "is being checked",
+        ChangeState.CONFLICT: f"has a conflict in {reason}, and waits to be repaired",
+        ChangeState.CHECK_FAILED: "has failed the check, and waits to be repaired",
+    }
+    return descriptions.get(state, "")
+
+
 def saved_branch_name(task_id: str, change_id: str, revision: int) -> str:
     """Return the branch for a revision that leaves the series, such as `claudebench/t-4-9f2c41.1`."""
     return f"claudebench/{task_id or 'commit'}-{change_id[:6]}.{revision}"

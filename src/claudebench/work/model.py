@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
+FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
+"""The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix."""
 
 # Limits in bytes of JSON for what the server stores about a change.
 DIFF_BYTES_MAX = 200_000

@@ -100,8 +100,8 @@ class WorkerReporter(StatusReporter, Protocol):
     def show(self) -> AbstractContextManager[object]:
         """Show the running tasks during the block."""
 
-    def start(self, job: Job) -> None:
-        """Report the start of an attempt."""
+    def start(self, job: Job, *, is_revision: bool = False) -> None:
+        """Report the start of an attempt. `is_revision` means that it revises a rejected change."""
 
     def set_line(self, job: Job, line: str) -> None:
         """Show a task's latest line of output."""
@@ -242,7 +242,7 @@ async def _start_merge_queue(
         assert attempt
         attempts.add(attempt)
         try:
-            return await _run_and_report(repair.run, reporter, job)
+            return await _run_and_report(repair.run, reporter, job, is_revision=await runner.is_revision(job))
         finally:
             attempts.remove(attempt)
 
@@ -287,8 +287,10 @@ def _describe_start(check: CheckResult, branch: str, agent_names: Sequence[str])
     return message
 
 
-async def _run_and_report(run_task: TaskExecutor, reporter: WorkerReporter, job: Job) -> dict[str, Any]:
-    reporter.start(job)
+async def _run_and_report(
+    run_task: TaskExecutor, reporter: WorkerReporter, job: Job, *, is_revision: bool = False
+) -> dict[str, Any]:
+    reporter.start(job, is_revision=is_revision)
     try:
         result = await run_task(job)
     except (Exception, asyncio.CancelledError) as error:

@@ -126,7 +126,7 @@ async def test_a_batch_and_a_second_try_are_shown(reviewer: Reviewer) -> None:
     await add_landed(reviewer.client, "Add is_slug", sample_change(check=check))
 
     for text in (text_of(await reviewer.review()), await reviewer.task("t-1")):
-        for part in ("Checked together with t-2 and t-3", "passed at the second try", "port in use"):
+        for part in ("Landed in a batch of 3", "passed at the second try", "port in use"):
             assert part in text
 
 

@@ -93,8 +93,12 @@ async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
     summary = (await morning.review()).out
     assert summary.startswith("2 landed on claudebench/landed, check passes\nt-1    landed")
     assert "1 file +0 -1\n       ! 1 test is deleted from tests/test_a.py." in summary
+    suggestions = summary.strip().split("\n  claudebench review ")[1:]
+    assert suggestions == ["--diff", "merge", 'reject ID "REASON"', "drop ID"]
     everything = (await morning.review("--diff")).out
-    parts = ["ALL IS WELL", "+the end\\x1b[2J", "-def test_a()"]
+    assert "ALL IS WELL" not in everything
+    assert "ALL IS WELL" in (await morning.review("t-2")).out
+    parts = ["The check passed", "+the end\\x1b[2J", "-def test_a()"]
     assert sorted(parts, key=everything.index) == parts
     assert "\x1b" not in everything
 
@@ -291,6 +295,7 @@ async def test_a_drop_only_closes_a_probably_merged_change(morning: Morning) -> 
     commit_files(morning.top, {"a": f"{edited}\n"})
 
     assert await morning.groups() == {"t-1": "probably merged"}
+    assert "review drop t-1` closes it, and your branch keeps it" in (await morning.review()).out
     assert "t-1 is closed" in (await morning.review("drop", "t-1")).out
     assert (await morning.groups(), await morning.status("t-1")) == ({}, "completed")
 
@@ -363,14 +368,28 @@ async def test_a_worktree_is_listed_while_it_exists(morning: Morning, tmp_path: 
     assert (await morning.review()).out == NOTHING
 
 
+async def test_a_change_in_the_queue_is_explained(morning: Morning) -> None:
+    """`task why` and review state what a held task's change is waiting for."""
+    held = await begin_task(morning.client, "Add a", worktree={"path": str(morning.top)})
+    holder = {"taskId": "t-1", "epoch": held["epoch"], "series": "main"}
+    for state, reason, text in (
+        ("queued", "", "waits for its check"),
+        ("checking", "", "is being checked"),
+        ("conflict", "a.py", "has a conflict in a.py"),
+    ):
+        await morning.client.call("change.update", **holder, state=state, reason=reason)
+        assert text in (await morning.client.call("task.why", id="t-1"))["explanation"]
+    assert "it has a conflict in a.py" in (await morning.review()).out
+
+
 async def test_a_batch_and_a_second_try_are_shown(morning: Morning) -> None:
-    """Review names the other tasks of the batch, and prints the first try's output."""
+    """Review states the batch's size, and prints the first try's output."""
     check = PASSED | {"batch": ["t-1", "t-2", "t-3"], "flakyOutput": "port in use"}
     await add_landed(morning.client, "Add is_slug", sample_change(check=check))
 
     printed = (await morning.review("--diff")).out
 
-    for part in ("checked together with t-2 and t-3", "passed at the second try", "port in use", "+def is_slug"):
+    for part in ("landed in a batch of 3", "passed at the second try", "port in use", "+def is_slug"):
         assert part in printed
 
 

@@ -27,6 +27,32 @@ async def test_conflicts_in_one_file_cost_one_repair_each(backlog: Backlog) -> N
     assert len(backlog.runs) == 4 + 3
 
 
+async def test_a_repair_holds_back_only_the_same_lines(backlog: Backlog) -> None:
+    """Another part of the file lands during a repair, and each task that waits shows why."""
+    commit_files(backlog.shop, {"list": "".join(f"{letter}\n" for letter in "abcdefghi")})
+    edit = "sed '{}' list > new; mv new list".format
+    repair = "touch ~/repairing; wait_until [ -e ~/go ]; keep_both_sides list"
+    await backlog.add(f"wait_until started 5; {edit('s/a/a1/')}")
+    await backlog.add(f"if again; then {repair}; else wait_until landed t-1; {edit('s/[ae]/&2/')}; fi")
+    for script in ("s/e/e3/", "s/a/a4/", "s/i/i5/"):
+        await backlog.add(f"if again; then {repair}; else wait_until [ -e ~/repairing ]; {edit(script)}; fi")
+
+    async def is_held() -> bool:
+        return bool((await backlog.change("t-3")).get("reason") == "waits for another repair")
+
+    async with backlog.working("--agents", "5", check=""):
+        await backlog.wait_for_state("t-5", "landed")
+        await eventually(is_held)
+        await backlog.wait_for_state("t-4", "conflict")
+        assert "conflict in list" in (await backlog.change("t-2"))["reason"]
+        backlog.release()
+
+    assert backlog.landed[:3] == ["t-1", "t-5", "t-2"]
+    events = [(entry.get("id"), entry["event"]) for entry in backlog.events]
+    assert events.index(("t-4", "conflict")) < events.index(("t-2", "landed"))
+    assert ("t-4", "repairing") in events
+
+
 async def test_changelog_entries_cost_no_repair(backlog: Backlog) -> None:
     """Entries that are added at the same place all land, each with one run of an agent."""
     commit_files(backlog.shop, {"CHANGELOG.md": "## Unreleased\n\n- Open the shop\n"})

@@ -26,6 +26,7 @@ async def test_a_rejection_resumes_the_conversation(backlog: Backlog) -> None:
     assert await backlog.work() == 0
 
     assert (backlog.landed, backlog.files) == (["t-1", "t-2"], ["final", "list", "newer"])
+    assert backlog.texts("started")[0].startswith("revision: ")
     assert backlog.count_conversations("t-1") == 1
     assert "Use another name" in backlog.prompt("t-1")
 

@@ -25,6 +25,8 @@ Line = tuple[str, str]
 """A kind and a text. The kind selects one of the ANSI `COLOURS`; the kind `same` has no colour."""
 LINE_MAX = 400  # characters
 OUTPUT_LINES = 20  # shown from the end of the check output
+PASSED_OUTPUT_LINES = 3
+HEALTHY_GROUPS = ("landed", "no task", "elsewhere")
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 
 
@@ -36,8 +38,8 @@ def print_summary(overview: ReviewOverview, workspace: str) -> None:
     print_lines([*_summarise(overview), *_suggest_commands(overview, workspace)])
 
 
-def print_changes(items: list[ReviewItem]) -> None:
-    lines = [line for item in items for line in _describe_change(item)]
+def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
+    lines = [line for item in items for line in _describe_change(item, with_passed_output=with_passed_output)]
     print_lines(lines or [("same", "No change waits for review.")], page=True)
 
 
@@ -80,24 +82,23 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
 
 
 def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line]:
-    """Yield the commands that the user can run next, with the first task of each group as the example."""
+    """Yield the commands that the user can run next. Only a task that needs a decision is named as an example."""
+    commands = ["review --diff", "review merge"] if any(item.is_mergeable for item in overview.tasks) else []
     examples: dict[str, ReviewItem] = {}
     for item in overview.tasks:
+        example = msgspec.structs.replace(item, id="ID") if item.group in HEALTHY_GROUPS else item
         group = "failed" if item.group == "check failed" else item.group  # both have the same commands
-        examples.setdefault(group, item)
-    commands = [command for item in examples.values() for command in item.commands]
+        examples.setdefault(group, example)
+    for example in examples.values():
+        commands += [command for command in example.commands if command not in commands]
     if not all(_has_row(item) for item in overview.tasks):
         commands.append("task list")
-    commands.sort()
-    if any(item.is_mergeable for item in overview.tasks):
-        commands.insert(0, "review --diff")
-        commands.append("review merge")
     option = "" if workspace in {"", default_workspace()} else f" --workspace {workspace}"
     if commands:
         yield "same", "\nNext:" + "".join(f"\n  claudebench {command}{option}" for command in commands)
 
 
-def _describe_change(item: ReviewItem) -> Iterator[Line]:
+def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[Line]:
     """Yield the full view of a task: its title, warnings, summary, check output and diff.
 
     Each line's kind only selects its colour, so prose borrows the kinds of diff lines, such as `same` and `hunk`.
@@ -114,10 +115,10 @@ def _describe_change(item: ReviewItem) -> Iterator[Line]:
     for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary
         if paragraph:
             yield "same", f"\n{_indent(paragraph)}"
-    yield from _describe_check(change.check)
+    yield from _describe_check(change.check, with_passed_output=with_passed_output)
     if change.diff:
         for kind, text in split_diff(change.diff):
-            yield kind, f"\n{text}" if kind == "file" else text
+            yield kind, f"\n{text}" if kind in {"title", "file"} else text
     else:
         for file in change.files:
             yield "same", file.path
@@ -125,10 +126,13 @@ def _describe_change(item: ReviewItem) -> Iterator[Line]:
         yield "warning", "! This is only the start of the diff. Git has all of it, in the repository of the worker."
 
 
-def _describe_check(check: CheckResult) -> Iterator[Line]:
+def _describe_check(check: CheckResult, *, with_passed_output: bool) -> Iterator[Line]:
     if check.state != "unchecked":
         yield "hunk", f"\nThe check {check.state}: {output.format_cell(check.command)}"
+    if check.has_failed:
         yield "header", _indent(check.output)
+    elif check.output and with_passed_output:
+        yield "header", _indent(_last_lines(check.output, PASSED_OUTPUT_LINES))
     if check.flaky_output:
         yield "warning", "\nIts first try failed:"
         yield "header", _indent(check.flaky_output)
@@ -159,8 +163,11 @@ def _indent(text: str) -> str:
 
 def print_check_output(text: str) -> None:
     """Print the last lines of a check's output to stderr."""
-    last_lines = text.strip().split("\n")[-OUTPUT_LINES:]
-    output.print_note(_indent("\n".join(last_lines)))
+    output.print_note(_indent(_last_lines(text, OUTPUT_LINES)))
+
+
+def _last_lines(text: str, count: int) -> str:
+    return "\n".join(text.strip().split("\n")[-count:])
 
 
 def print_lines(lines: Iterable[Line], *, page: bool = False) -> None:

@@ -86,7 +86,7 @@ class TerminalReview:
         if self._json:
             display.print_json(found)
         elif name or with_diffs:
-            display.print_changes(detailed)
+            display.print_changes(detailed, with_passed_output=bool(name))
         else:
             display.print_summary(found, self._client.workspace)
         if series:

@@ -21,6 +21,7 @@ from claudebench.domains.tasks.model import Status, TaskIdRequest, task_number
 from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
 from claudebench.identity import OWNER
+from claudebench.work.change import ChangeState, describe_progress
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -103,6 +104,8 @@ class TaskReason(msgspec.Struct, kw_only=True):
     question: str = ""
     pause: str = ""  # why the first of `instances` is paused
     member: str = ""
+    change_state: ChangeState = ChangeState.WORKING  # of the holder's change, if it has one
+    change_reason: str = ""
 
 
 class Explanation(NamedTuple):
@@ -168,6 +171,8 @@ def _explain_holder(task_id: str, facts: TaskReason) -> Explanation:
         return Explanation(
             f"It is reserved for {holder}, which has not started it. {state}.", f"claudebench task unassign {task_id}"
         )
+    if progress := describe_progress(facts.change_state, facts.change_reason):
+        return Explanation(f"Its change {progress}. {holder} holds the task until the change has landed.")
     end = (
         f"Its {facts.ending} ends in {left}"
         if facts.ending

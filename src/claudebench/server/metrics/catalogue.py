@@ -87,10 +87,13 @@ MERGE_QUEUE_CHANGES = _store_gauge(
     "claudebench_merge_queue_changes", "Changes in the merge queue by state: queued or checking", "state"
 )
 MERGE_QUEUE_CHECKS = _store_counter(
-    "claudebench_merge_queue_checks_total", "Checks that landed or returned changes; a batch counts once"
+    "claudebench_merge_queue_checks_total",
+    "Deciding checks: one for each batch that landed, and one for each revision that a failure sent back. "
+    "Earlier tries, other bisection steps, and the checks of a worker's start, a rebuild or a merge are not counted",
 )
 MERGE_QUEUE_CHECK_TIME = _store_counter(
-    "claudebench_merge_queue_check_seconds_total", "Duration of the checks that landed or returned changes"
+    "claudebench_merge_queue_check_seconds_total",
+    "Duration of the checks that claudebench_merge_queue_checks_total counts",
 )
 MERGE_QUEUE_WAITS = _store_counter(
     "claudebench_merge_queue_waits_total", "Queued revisions that landed or went back to their agents"

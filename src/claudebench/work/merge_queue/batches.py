@@ -11,21 +11,20 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
 from claudebench.errors import Stale
-from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
-from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
+from claudebench.work.merge_queue.history import SeriesCommit, mark_follow_up, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushRefused
 from claudebench.work.merge_queue.replay import ReplayStep
-from claudebench.work.model import CheckResult, list_names
+from claudebench.work.model import CheckResult, TaskStage, list_names
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
@@ -38,7 +37,7 @@ if TYPE_CHECKING:
 FIRST_BATCH_MIN = 4
 BATCH_MIN = 2  # even if a third of the changes fail, pairs need fewer checks than single changes
 BATCH_MAX = 64
-ALL_PATHS = "/"  # stands for every path in `hold_back`; no file has this name
+ALL_PATHS = "/"  # stands for every path in a `RepairHold`; no file has this name
 
 
 class LandingVerdict(NamedTuple):
@@ -55,6 +54,13 @@ class LandingVerdict(NamedTuple):
     may_be_overtaken: bool = False
 
 
+class RepairHold(NamedTuple):
+    """The files in which a change is being repaired, and that change's tree before the repair."""
+
+    paths: Collection[str]
+    tree: str = ""
+
+
 class LoneFailure(NamedTuple):
     """A failed check of a commit that has one new revision."""
 
@@ -69,7 +75,7 @@ class RevisionSubmission:
     Args:
         epoch: the epoch in which the worker holds the task.
         is_repair: whether other repairs wait for this one. It then goes first.
-        on_state: is awaited when the revision enters a batch, and when it has to wait again.
+        on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
     """
 
     task_id: str
@@ -80,7 +86,7 @@ class RevisionSubmission:
     message: str
     agent: str = ""
     is_repair: bool = False
-    on_state: Callable[[ChangeState], Awaitable[None]]
+    on_stage: Callable[[TaskStage], Awaitable[None]]
 
 
 @dataclass(slots=True, eq=False)
@@ -90,6 +96,7 @@ class QueueEntry:
     Args:
         commit: the revision as a commit that is not written yet.
         paths: the files that it changes.
+        held_by: the repair that it had to wait for when it was last tried.
         batchmates: the other members of its last failed batch.
         failure: set from its failure alone until that is judged.
         flaky_output: the output of such a failure that did not repeat.
@@ -98,6 +105,7 @@ class QueueEntry:
     submission: RevisionSubmission
     commit: SeriesCommit
     paths: set[str]
+    held_by: RepairHold | None = None
     batchmates: list[QueueEntry] = field(default_factory=list)
     failure: LoneFailure | None = None
     flaky_output: str = ""
@@ -127,7 +135,7 @@ class BatchLander:
         self._waiting: list[QueueEntry] = []  # in order of arrival, including the current batch
         self._batch: list[QueueEntry] = []
         self._suspects: list[QueueEntry] = []  # the last batch that failed, until its culprit is found
-        self._held_paths: list[Collection[str]] = []  # one entry for each `hold_back`
+        self._holds: list[RepairHold] = []
         self._was_last_verdict_bad = False
         self._has_work = asyncio.Event()
         self._batch_ended = asyncio.Event()
@@ -170,15 +178,15 @@ class BatchLander:
             self._waiting.remove(entry)
 
     @asynccontextmanager
-    async def hold_back(self, paths: Collection[str]) -> AsyncIterator[None]:
-        """Let only repairs land in these files during the block. It begins when no such change is being checked."""
-        self._held_paths.append(paths)
+    async def hold_back(self, hold: RepairHold) -> AsyncIterator[None]:
+        """Let only repairs land in a hold's lines during the block. It begins after a running check of its files."""
+        self._holds.append(hold)
         try:
-            if any(entry.touches(paths) for entry in self._batch):
+            if any(entry.touches(hold.paths) for entry in self._batch):
                 await self._batch_ended.wait()
             yield
         finally:
-            self._held_paths.remove(paths)
+            self._holds.remove(hold)
             self._has_work.set()
 
     async def _land_forever(self) -> None:
@@ -195,7 +203,7 @@ class BatchLander:
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
                 for entry in self._waiting:
                     entry.answer(error)
-            await self._set_batch_state(ChangeState.QUEUED)
+            await _report_stage(self._batch, TaskStage.QUEUED)
             self._batch = []
             self._batch_ended.set()
             self._batch_ended = asyncio.Event()
@@ -221,15 +229,30 @@ class BatchLander:
     def _may_land(self, entry: QueueEntry) -> bool:
         if entry.verdict.done() or entry.failure:
             return False
-        return entry.submission.is_repair or not any(map(entry.touches, self._held_paths))
+        return entry.held_by not in self._holds
 
-    async def _set_batch_state(self, state: ChangeState) -> None:
-        """Report a state to the batch's submitters. An error is the answer for that submitter alone."""
-        entries = [entry for entry in self._batch if not entry.verdict.done()]
-        results = await asyncio.gather(*(entry.submission.on_state(state) for entry in entries), return_exceptions=True)
-        for entry, result in zip(entries, results, strict=True):
-            if isinstance(result, Exception):
-                entry.answer(result)
+    async def _find_hold(self, entry: QueueEntry) -> RepairHold | None:
+        """Return a repair that would need another repair if this revision landed first."""
+        if entry.submission.is_repair:
+            return None
+        compared: list[RepairHold] = []
+        # Choose anew each time, because repairs begin and end while git runs.
+        while hold := next((hold for hold in self._holds if hold not in compared), None):
+            compared.append(hold)
+            if ALL_PATHS in hold.paths:
+                return hold
+            if entry.touches(hold.paths):
+                merged = await self._queue.replayer.apply(entry.commit, hold.tree)
+                if any(path in hold.paths for path in merged.conflicts):
+                    return hold
+        return None
+
+    async def _release_held(self) -> None:
+        """Report the end of the wait to the submitters whose hold has ended."""
+        released = [entry for entry in self._waiting if entry.held_by and self._may_land(entry)]
+        for entry in released:
+            entry.held_by = None
+        await _report_stage(released, TaskStage.QUEUED)
 
     async def _land_batch(self, view: SeriesView) -> None:
         """Check one batch, and land it or narrow down its failure. Entries without a verdict keep waiting."""
@@ -238,6 +261,7 @@ class BatchLander:
         if plan.removals and not queue.is_repairing_target:  # an eviction can take back tasks that wait here
             await queue.rebuild_in_turn(view)
             return
+        await self._release_held()
         steps = await self._fill_batch(view, plan)
         if not self._batch:
             return
@@ -248,7 +272,7 @@ class BatchLander:
                 entry.batchmates = []
             await self._note_failure(view, commits[-1].id, failure)
             return
-        await self._set_batch_state(ChangeState.CHECKING)
+        await _report_stage(self._batch, TaskStage.CHECKING)
         if any(entry.verdict.done() for entry in self._batch):  # its task was taken back, so this tree cannot land
             return
         task_ids = [entry.submission.task_id for entry in self._batch]
@@ -326,10 +350,14 @@ class BatchLander:
         is_correction = any(step.source.change_id == change_id for step in steps)
         if is_correction and not await self._is_merged_locally(view.changes[change_id].commits[-1]):
             extended = await replayer.fold(view.tips.target, extended)
-        if not self._may_land(entry):  # a repair has begun meanwhile
+        entry.held_by = await self._find_hold(entry)
+        if entry.held_by:
+            await _report_stage([entry], TaskStage.WAITING_FOR_REPAIR)
+            return steps
+        if entry.verdict.done():  # its submitter has stopped waiting meanwhile
             return steps
         self._batch.append(entry)
-        return extended
+        return _mark_if_follow_up(extended, change_id, was_merged=bool(record and record.merged_revision))
 
     async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""
@@ -424,3 +452,22 @@ class BatchLander:
     def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
         entry.answer(verdict)
         self._was_last_verdict_bad = True
+
+
+async def _report_stage(entries: Sequence[QueueEntry], stage: TaskStage) -> None:
+    """Report a stage to the entries' submitters. An error is the answer for that submitter alone."""
+    entries = [entry for entry in entries if not entry.verdict.done()]
+    results = await asyncio.gather(*(entry.submission.on_stage(stage) for entry in entries), return_exceptions=True)
+    for entry, result in zip(entries, results, strict=True):
+        if isinstance(result, Exception):
+            entry.answer(result)
+
+
+def _mark_if_follow_up(steps: list[ReplayStep], change_id: str, *, was_merged: bool) -> list[ReplayStep]:
+    """Return the steps with a change's last commit marked, if the series or the target has an earlier one."""
+    *earlier, last = [index for index, step in enumerate(steps) if step.source.change_id == change_id]
+    if not earlier and not was_merged:
+        return steps
+    source, tree = steps[last]
+    marked = replace(source, message=mark_follow_up(source.message))
+    return [*steps[:last], ReplayStep(marked, tree), *steps[last + 1 :]]

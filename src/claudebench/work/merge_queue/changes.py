@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, CodeChange, FileChange, fit
+from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, FOLLOW_UP_HEADING, CodeChange, FileChange, fit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -65,7 +65,7 @@ async def describe_change(
         )
         numstat += counts
         patches.append(patch)
-    patch = "\n".join(patches)
+    patch = f"\n{FOLLOW_UP_HEADING}\n".join(patches)
     diff = fit(patch[:diff_bytes_max], diff_bytes_max)
     change = CodeChange(diff=diff, is_diff_cut=len(diff) < len(patch))
     files: dict[tuple[str, str], FileChange] = {}  # by old and new path

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from claudebench.work.git import Git
 
 SUBJECT_MAX = 72
+FOLLOW_UP = " (follow-up)"
 SERIES_MAX = 1000  # commits
 BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series
 COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
@@ -61,6 +62,12 @@ def write_message(text: str, summary: str, task_id: str, change_id: str, revisio
     """Return a revision's commit message: the task's first line, the agent's summary, and the trailers."""
     description = f"{_subject(text) or task_id}\n\n{_sanitise(summary)}".strip()
     return f"{description}\n\nTask: {task_id}\nTask-Change: {change_id}.{revision}"
+
+
+def mark_follow_up(message: str) -> str:
+    """Return a message whose subject shows that the change has an earlier commit."""
+    subject, _, rest = message.partition("\n")
+    return f"{_subject(subject, SUBJECT_MAX - len(FOLLOW_UP))}{FOLLOW_UP}\n{rest}"
 
 
 def read_summary(message: str) -> str:
@@ -212,7 +219,7 @@ def _sanitise(text: str) -> str:
     return re.sub(r"\b(Task(?:-\w+)?):", r"\1 -", text).strip()
 
 
-def _subject(text: str) -> str:
+def _subject(text: str, length_max: int = SUBJECT_MAX) -> str:
     """Return the first line of a text, shortened to a commit subject."""
     line = " ".join(_sanitise(text).partition("\n")[0].split())
-    return line if len(line) <= SUBJECT_MAX else f"{textwrap.wrap(line, SUBJECT_MAX - 3)[0]}..."
+    return line if len(line) <= length_max else f"{textwrap.wrap(line, length_max - 3)[0]}..."

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.errors import ClaudeBenchError, Conflict
+from claudebench.errors import ClaudeBenchError, Conflict, join_names
 from claudebench.work.change import ChangeState
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.records import RevisionClaim
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
     from claudebench.work.model import CheckResult
+
+SEARCH_PLANS_MAX = 40  # in the search for the changes that a refused merge needs
 
 
 class MergeProposal(NamedTuple):
@@ -164,17 +166,46 @@ def _exclude_others(view: SeriesView, wanted: Collection[str]) -> list[ChangeRem
 
 
 async def _explain_refusal(queue: MergeQueue, view: SeriesView, removal: ChangeRemoval, wanted: Collection[str]) -> str:
-    """Return why a chosen change cannot be merged, with the earlier changes that it may need."""
+    """Return why a chosen change cannot be merged, with the other changes that the merge needs."""
     change = removal.change
     message = f"Nothing was merged, because {change.name} {removal.reason}."
     if not change.record.accepts(change.revision):
         return message
-    needed = []
-    earlier = view.commits[: view.commits.index(change.commits[-1])]
-    for other in view.group(commit for commit in earlier if commit.change_id not in wanted).values():
-        paths: set[str] = set()
-        for commit in other.commits:
-            paths |= await queue.replayer.list_paths(commit.parent, commit.id)
-        if other.name in change.record.depends_on or not paths.isdisjoint(removal.conflicts):
-            needed.append(other.name)
-    return f"{message} Merge it together with {list_names(needed)}." if needed else message
+    needed = await _find_needed(queue, view, wanted)
+    if not needed:
+        return message
+    advice = f"Merge it together with {join_names([other.name for other in needed])}"
+    if rejected := [other.name for other in needed if not other.record.accepts(other.revision)]:
+        advice += f", but first wait for the revision of {list_names(rejected)}, which you rejected"
+    return f"{message} {advice}."
+
+
+async def _find_needed(queue: MergeQueue, view: SeriesView, wanted: Collection[str]) -> list[SeriesChange]:
+    """Return the other changes without which the wanted ones do not apply, or none if no others help.
+
+    It leaves out ever smaller groups of changes. After `SEARCH_PLANS_MAX` plans, the result may have needless ones.
+    """
+
+    async def find_kept(omitted: list[SeriesChange]) -> set[str]:
+        removals = [ChangeRemoval(change, ChangeState.EVICTED, "was not chosen") for change in omitted]
+        plan = await queue.planner.plan(view, removals)
+        return {step.source.change_id for step in plan.steps}
+
+    kept = await find_kept([])
+    if not kept.issuperset(wanted):
+        return []
+    others = [change for change in view.changes.values() if change.id not in wanted]
+    needless: list[SeriesChange] = []
+    groups = [others]
+    for _ in range(SEARCH_PLANS_MAX):
+        if not groups:
+            break
+        group = groups.pop()
+        remaining = await find_kept([*needless, *group])
+        if remaining.issuperset(wanted):
+            needless += group
+            kept = remaining
+        elif len(group) > 1:
+            middle = len(group) // 2
+            groups += [group[:middle], group[middle:]]
+    return [change for change in others if change.id in kept]

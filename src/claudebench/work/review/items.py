@@ -15,8 +15,8 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.errors import count_noun
-from claudebench.work.change import ChangeRecord, ChangeState
-from claudebench.work.model import LANDED, CheckResult, CodeChange, FileChange, list_names
+from claudebench.work.change import ChangeRecord, ChangeState, describe_progress
+from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, CheckResult, CodeChange, FileChange
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -141,8 +141,8 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         if not self.change or self.change.check.state != "passed":
             return []
         notes = []
-        if others := [name for name in self.change.check.batch if name != self.id]:
-            notes.append(f"checked together with {list_names(others)}")
+        if batch := self.change.check.batch:
+            notes.append(f"landed in a batch of {len(batch)}, checked as a whole")
         if self.change.check.flaky_output:
             notes.append("the check passed at the second try")
         return notes
@@ -237,7 +237,7 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     if group and item.group in {"", "open", "kept", "missing"}:
         item.group = group
         item.detail = item.detail if item.status in UNFINISHED else ""
-    item.notes = list(_describe_record(item, record))
+    item.notes = [*_describe_record(item, record), *_describe_next_step(item, record)]
 
 
 def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
@@ -255,7 +255,7 @@ def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
 
 
 def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
-    """Yield the notes on a change: why it is in its state, where it is, and what the user can do."""
+    """Yield the notes on a change: why it is in its state, and where it is."""
     if not item.status:
         yield "it belongs to no task"
     if record.state is ChangeState.REJECTED:
@@ -273,7 +273,18 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield "its change has landed, and can be merged"
     if record.saved_branch:
         yield f"it is saved on {record.saved_branch}"
-    if item.status and item.group in {"probably merged", "set aside"}:
+
+
+def _describe_next_step(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
+    """Yield the notes on what the merge queue is doing with a change, or on what the user has to decide."""
+    progress = describe_progress(record.state, record.reason)
+    if progress and item.status == "in_progress":
+        yield f"it {progress}"
+    if item.group == "probably merged":
+        yield f"if you merged it, `claudebench review drop {item.id}` closes it, and your branch keeps it"
+        if item.status:
+            yield "if not, a retry replays it, and a rejection sends it back to its agent"
+    elif item.status and item.group == "set aside":
         yield "a drop closes it, a rejection sends it back to its agent, and a retry replays it"
 
 
@@ -304,7 +315,7 @@ def count_groups(items: Iterable[ReviewItem]) -> dict[str, str]:
 def split_diff(diff: str) -> Iterator[tuple[str, str]]:
     """Split a diff into blocks of consecutive lines of one kind, and yield each kind with its text.
 
-    The kinds are `file` (the text is its path), `header`, `hunk`, `added`, `deleted` and `same`.
+    The kinds are `title` (of a commit), `file` (the text is its path), `header`, `hunk`, `added`, `deleted` and `same`.
     """
     for kind, lines in groupby(_classify(diff), lambda kind_and_line: kind_and_line[0]):
         yield kind, "\n".join(line for _, line in lines)
@@ -318,6 +329,8 @@ def _classify(diff: str) -> Iterator[tuple[str, str]]:
             is_header = True
             path, old_and_new_path = header.groups()
             yield "file", path or old_and_new_path
+        elif line == FOLLOW_UP_HEADING:
+            yield "title", line
         elif line.startswith("@@"):
             is_header = False
             yield "hunk", line

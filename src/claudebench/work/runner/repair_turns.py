@@ -14,10 +14,10 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from claudebench.work.leased_lock import hold_advisory_lock
-from claudebench.work.merge_queue.batches import ALL_PATHS
+from claudebench.work.merge_queue.batches import ALL_PATHS, RepairHold
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Collection
+    from collections.abc import AsyncIterator
 
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
@@ -30,17 +30,17 @@ LOCKED_PATHS_MAX = 8
 
 @asynccontextmanager
 async def take_repair_turn(
-    queue: MergeQueue, lander: BatchLander, paths: Collection[str], *, is_exclusive: bool
+    queue: MergeQueue, lander: BatchLander, hold: RepairHold, *, is_exclusive: bool
 ) -> AsyncIterator[None]:
-    """Wait until no other task of the series repairs these files, and hold back this worker's other changes to them.
+    """Wait until no other task repairs the files, and hold back this worker's changes to the same lines.
 
     With `is_exclusive`, hold back all its other changes, so that the repair cannot be overtaken again.
     """
     async with AsyncExitStack() as turn:
-        for path in sorted(paths)[:LOCKED_PATHS_MAX]:  # a fixed order prevents deadlocks
+        for path in sorted(hold.paths)[:LOCKED_PATHS_MAX]:  # a fixed order prevents deadlocks
             digest = hashlib.sha256(os.fsencode(f"{queue.records.series} {path}")).hexdigest()[:16]
             await turn.enter_async_context(hold_advisory_lock(queue.client, f"repair-{digest}", wait_s=inf))
-        await turn.enter_async_context(lander.hold_back([ALL_PATHS] if is_exclusive else paths))
+        await turn.enter_async_context(lander.hold_back(RepairHold([ALL_PATHS]) if is_exclusive else hold))
 
         async def expire() -> None:
             await asyncio.sleep(TURN_MAX_S + CHECKS_PER_TURN * queue.checks.usual_s)

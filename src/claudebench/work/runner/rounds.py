@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
-from claudebench.work.merge_queue.batches import LandingVerdict, RevisionSubmission
+from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.history import read_commits, read_summary, write_message
 from claudebench.work.model import REASON_BYTES_MAX, RoundPhase, TaskStage, fit, list_names
@@ -26,8 +26,6 @@ from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
 from claudebench.worker.job import AskUser, FailTask
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.model import Feedback, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
@@ -49,9 +47,10 @@ class TaskRounds:
         self._queue = attempt.queue
         self._worktree = worktree
         self._state = worktree.state
-        self._contested: Sequence[str] = ()  # the files for which the next round needs a repair turn
+        self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
         self._is_at_tip = worktree.is_new
+        self._is_conflict_reported = False
 
     async def run(self) -> None:
         """Return when the change has landed, or when the agent has only split its task.
@@ -64,7 +63,7 @@ class TaskRounds:
         for _ in range(SUBMISSIONS_MAX):
             async with AsyncExitStack() as repair_turn:
                 if self._contested:
-                    await self._wait_for_repair_turn(repair_turn)
+                    await self._wait_for_repair_turn(repair_turn, self._contested)
                 if self._contested or self._evicted or self._state.phase is not RoundPhase.SUBMIT:
                     await self._work()
                 snapshot = await self._worktree.snapshot()
@@ -116,7 +115,9 @@ class TaskRounds:
         if self._evicted:
             self._is_at_tip = False
             tip_tree = await self._queue.replayer.tree_of(await self._queue.tip())
-            self._contested = (await self._queue.replayer.apply(self._evicted[0], tip_tree)).conflicts
+            merged = await self._queue.replayer.apply(self._evicted[0], tip_tree)
+            if merged.conflicts:
+                self._contested = RepairHold(merged.conflicts, self._evicted[-1].tree)
 
     async def _read_evicted(self) -> list[SeriesCommit]:
         """Return the change's commits if they have left the series, and belong into the worktree."""
@@ -127,11 +128,11 @@ class TaskRounds:
         await self._queue.refs.fetch_saved(change.saved_branch)
         return await read_commits(self._queue.git, change.commits)
 
-    async def _wait_for_repair_turn(self, repair_turn: AsyncExitStack) -> None:
+    async def _wait_for_repair_turn(self, repair_turn: AsyncExitStack, hold: RepairHold) -> None:
         attempt = self._attempt
         attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_REPAIR)
         is_exclusive = attempt.change.repairs >= SHARED_REPAIRS_MAX
-        turn = take_repair_turn(self._queue, attempt.lander, self._contested, is_exclusive=is_exclusive)
+        turn = take_repair_turn(self._queue, attempt.lander, hold, is_exclusive=is_exclusive)
         with attempt.slots.lend():
             await repair_turn.enter_async_context(turn)
 
@@ -154,7 +155,9 @@ class TaskRounds:
                     f"The change has been repaired {REPAIRS_MAX} times, and needs another repair "
                     f"({self._state.feedback.get('kind')}). Answer to let the agent continue, or cancel the task."
                 )
-            await attempt.update_change(ChangeState.WORKING)
+            conflicts = self._state.feedback.get("files")
+            reason = f"has a conflict in {list_names(conflicts)}, which its agent is repairing" if conflicts else ""
+            await attempt.update_change(ChangeState.WORKING, reason=fit(reason, REASON_BYTES_MAX))
             self._state.summary = await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
         self._state.request = attempt.request
@@ -177,7 +180,8 @@ class TaskRounds:
         if conflicts and not is_reported:
             phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
             self._enter(phase, feedback)
-            attempt.reporter.report(self._job, "conflict", f"{self._back_with_agent}: {list_names(conflicts)}")
+            event = "repairing" if self._is_conflict_reported else "conflict"
+            attempt.reporter.report(self._job, event, f"{self._back_with_agent}: {list_names(conflicts)}")
 
     async def _submit(self, snapshot: Snapshot) -> LandingVerdict:
         """Queue the work as the change's next revision, and wait for the verdict."""
@@ -197,22 +201,23 @@ class TaskRounds:
             message=write_message(self._job.text, self._state.summary, self._job.id, attempt.change.id, revision),
             agent=self._state.agent,
             is_repair=bool(self._contested),
-            on_state=self._show_queue_state,
+            on_stage=self._show_queue_stage,
         )
         await attempt.update_change(ChangeState.QUEUED, revision=revision, dependsOn=await list_prerequisites(attempt))
         attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
         with attempt.slots.lend():
             return await attempt.lander.submit(submission)
 
-    async def _show_queue_state(self, state: ChangeState) -> None:
-        stage = TaskStage.CHECKING if state is ChangeState.CHECKING else TaskStage.QUEUED
+    async def _show_queue_stage(self, stage: TaskStage) -> None:
         self._attempt.reporter.set_stage(self._job, stage)
-        await self._attempt.update_change(state)
+        state = ChangeState.CHECKING if stage is TaskStage.CHECKING else ChangeState.QUEUED
+        await self._attempt.update_change(state, reason=stage if stage is TaskStage.WAITING_FOR_REPAIR else "")
 
     async def _prepare_next_round(self, verdict: LandingVerdict, snapshot: Snapshot) -> None:
         """Act on the verdict about a revision that has not landed."""
         check = verdict.check
-        self._contested = ()
+        self._contested = None
+        self._is_conflict_reported = verdict.kind == "conflict"
         self._state.submitted = ""
         match verdict.kind:
             case "withdrawn":
@@ -222,13 +227,14 @@ class TaskRounds:
                 raise AskUser(self._state.summary or "The agent changed nothing, and wrote nothing.", "no change")
             case "conflict":  # the markers are written in the repair turn, against the tip of that time
                 await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
-                self._contested = verdict.conflicts
+                self._attempt.reporter.report(self._job, "conflict", f"in {list_names(verdict.conflicts)}")
+                self._contested = RepairHold(verdict.conflicts, await self._queue.replayer.tree_of(snapshot.commit))
             case "overtaken":
                 reason = "it passes alone, but not with newer work"
                 await self._record_return(ChangeState.CHECK_FAILED, reason, verdict, snapshot)
                 self._enter(RoundPhase.REPAIR, describe_failure(check, was_overtaken=True))
                 self._attempt.reporter.report(self._job, "overtaken", f"{self._back_with_agent}: {reason}")
-                self._contested = [THE_CHECK]
+                self._contested = RepairHold([THE_CHECK])
             case _:
                 problem = f"`{check.command}` fails: {last_line(check.output)}"
                 await self._record_return(ChangeState.CHECK_FAILED, problem, verdict, snapshot)

@@ -85,6 +85,11 @@ class MergeQueueRunner:
             "check": details.check.state,
         }
 
+    async def is_revision(self, job: Job) -> bool:
+        """Return whether a task has come back because the user rejected its change."""
+        was_held_before = job.epoch > 1
+        return was_held_before and (await self._read_change(job)).awaits_revision
+
     def pause(self, error: MergeQueuePaused | SetupFailed) -> None:
         """Stop claiming tasks until a problem that no task has caused is fixed."""
         if isinstance(error, SetupFailed):

@@ -29,7 +29,7 @@ from claudebench.work.merge_queue.history import write_message
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, merge, propose_merge, view_from_local_target
-from claudebench.work.model import LANDED, CheckResult, Snapshot
+from claudebench.work.model import LANDED, CheckResult, Snapshot, TaskStage
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 
 if TYPE_CHECKING:
@@ -172,6 +172,9 @@ class Shop:
         async def update(state: ChangeState, **fields: Any) -> Any:
             return await self.client.call("change.update", state=state, **holder, **fields)
 
+        async def on_stage(stage: TaskStage) -> None:
+            await update(ChangeState.CHECKING if stage is TaskStage.CHECKING else ChangeState.QUEUED)
+
         change = msgspec.convert(await update(ChangeState.WORKING), ChangeRecord)
         revision = change.revision + 1
         await update(ChangeState.QUEUED, revision=revision, dependsOn=task["dependsOn"])
@@ -182,7 +185,7 @@ class Shop:
             revision=revision,
             snapshot=Snapshot(base, self.commit_on(base, files)),
             message=write_message(task_id, "Summary.", task_id, change.id, revision),
-            on_state=update,
+            on_stage=on_stage,
         )
 
     async def _hold(self, task_id: str, depends_on: Sequence[str]) -> Any:

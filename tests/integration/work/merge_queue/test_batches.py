@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files
+from tests.integration.work.merge_queue.landing_shop import edited
 
-from claudebench.work.merge_queue.batches import ALL_PATHS
+from claudebench.work.merge_queue.batches import ALL_PATHS, RepairHold
 from claudebench.work.merge_queue.plan import TargetFails
 
 if TYPE_CHECKING:
@@ -146,12 +147,15 @@ async def test_a_repair_goes_first(shop: Shop) -> None:
     assert await shop.submit_for_kinds(earlier, repair) == ["conflict", "landed"]
 
 
-@pytest.mark.parametrize(("path", "order"), [("a", ["t-3", "t-2", "t-1"]), (ALL_PATHS, ["t-3", "t-1", "t-2"])])
+@pytest.mark.parametrize(("path", "order"), [("a.txt", ["t-3", "t-2", "t-1"]), (ALL_PATHS, ["t-3", "t-1", "t-2"])])
 async def test_hold_back(shop: Shop, path: str, order: list[str]) -> None:
-    """Changes of the held files wait until the block ends, while repairs and other changes land."""
-    first, second, third = await shop.write_each("a", "b", "c")
+    """Changes of the repaired lines wait until the block ends, while repairs and changes of other lines land."""
+    first = await shop.write("t-1", edited(l3="same line"))
+    second = await shop.write("t-2", edited(l15="other line"))
+    third = await shop.write("t-3", {"c": "c"})
+    tree = await shop.queue.replayer.tree_of(shop.commit_on(first.snapshot.base, edited(l3="in repair")))
     async with shop.lander.running():
-        async with shop.lander.hold_back([path]):
+        async with shop.lander.hold_back(RepairHold([path], tree)):
             held, other, repair = await shop.enqueue(first, second, replace(third, is_repair=True))
             await repair
             assert not held.done()
@@ -166,6 +170,6 @@ async def test_hold_back_waits_for_the_running_check(shop: Shop) -> None:
     shop.during_checks.append(is_checking.set)
     async with shop.lander.running():
         await is_checking.wait()
-        async with shop.lander.hold_back(["a"]):
+        async with shop.lander.hold_back(RepairHold(["a"])):
             assert shop.log() == ["t-1"]
         await verdict

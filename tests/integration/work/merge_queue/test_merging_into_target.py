@@ -40,6 +40,19 @@ async def test_a_partial_merge_that_fails(shop: Shop) -> None:
     assert await shop.unmerged() == ["t-1", "t-2", "t-3", "t-4"]
 
 
+async def test_a_refusal_names_only_the_needed_changes(shop: Shop) -> None:
+    """It names indirect needs and rejections, but no change of other lines in the same file."""
+    await shop.land("t-1", {"x": "x"})
+    await shop.land("t-2", edited(l15="far"))
+    await shop.land("t-3", {"x": "edited", **edited(l15="far", l3="first")})
+    await shop.land("t-4", edited(l15="far", l3="second"))
+    with pytest.raises(Conflict, match=r"together with t-1 and t-3\.$"):
+        await shop.merge("t-4")
+    await shop.reject("t-3")
+    with pytest.raises(Conflict, match="revision of t-3, which you rejected"):
+        await shop.merge("t-4")
+
+
 async def test_rejected_work_is_left_out(shop: Shop) -> None:
     """A merge omits a rejected change and all that cannot do without it, and these stay in the series."""
     await shop.land_each("x", "needs-x", "y")

@@ -6,7 +6,9 @@ import pytest
 from tests.integration.work.merge_queue.landing_shop import Shop, edited
 
 from claudebench.errors import Conflict
-from claudebench.work.model import LANDED
+from claudebench.work.merge_queue.history import mark_follow_up
+from claudebench.work.model import FOLLOW_UP_HEADING, LANDED
+from claudebench.work.review.items import split_diff
 
 
 async def test_a_drop(shop: Shop) -> None:
@@ -80,7 +82,10 @@ async def correct_on_top(shop: Shop) -> None:
 async def test_a_second_commit(shop: Shop) -> None:
     """A correction that cannot be folded is a second commit, and the two are never merged or dropped apart."""
     await correct_on_top(shop)
-    assert shop.log() == ["t-1", "t-2", "t-1"]
+    assert shop.log() == ["t-1", "t-2", "t-1 (follow-up)"]
+    change = await shop.client.call("change.get", id="t-1", diff=True)
+    headings = [text for kind, text in split_diff(change["details"]["diff"]) if kind in {"title", "file"}]
+    assert headings == ["x", FOLLOW_UP_HEADING, "a.txt"]
     with pytest.raises(Conflict, match="Merge it together with t-2"):
         await shop.merge("t-1")
     await shop.drop("t-1")
@@ -116,7 +121,7 @@ async def test_a_correction_of_a_merged_revision(shop: Shop, when: str) -> None:
         shop.during_checks.append(lambda: shop.git("merge", rejected))
     assert await shop.submit_for_kinds(correction) == ["landed"]
     await shop.merge()
-    assert (shop.log("main"), shop.new_files("main")) == (["t-1", "t-1"], ["x"])
+    assert (shop.log("main"), shop.new_files("main")) == (["t-1", "t-1 (follow-up)"], ["x"])
     assert shop.checks == ["main", "t-1", "t-1"]
 
 
@@ -148,3 +153,8 @@ async def test_unaccepted_work_on_the_target(shop: Shop) -> None:
     page = await shop.client.call("event.list", types=["change.merged"])
     assert [event["payload"]["unaccepted"] for event in page["events"]] == [True, True]
     assert await shop.states("t-1") == ("rejected", "pending")
+
+
+def test_a_long_subject_makes_room_for_the_mark() -> None:
+    """A follow-up's subject has at most 72 characters, and the rest of its message stays."""
+    assert mark_follow_up(f"{'x' * 72}\n\nBody") == f"{'x' * 57}... (follow-up)\n\nBody"

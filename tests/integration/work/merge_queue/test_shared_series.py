@@ -133,7 +133,7 @@ async def test_a_correction_of_an_unpushed_merge(team: Team) -> None:
     await one.reject("t-1")
     await one.land("t-1", {"x": "better"})
     await one.merge()
-    assert one.log("main") == ["t-1", "t-1"]
+    assert one.log("main") == ["t-1", "t-1 (follow-up)"]
     assert one.has({"x": "better"}, "main")
 
 

@@ -1,6 +1,6 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task wait_reasons refuse
+-- uses  clock task changes wait_reasons refuse
 -- KEYS  task alive inst
 -- ARGV  given_ms n
 -- Returns a `TaskReason` (explanation.py) as MessagePack.
@@ -22,6 +22,11 @@ local function describe_owner(reason)
   if limit_ms and not lease_ends_first then
     holder.until_ms = limit_ms
     holder.ending = 'time limit'
+  end
+  local c = change_of(t)
+  if c and c.epoch == t.epoch then
+    holder.change_state = c.state
+    holder.change_reason = c.reason
   end
   return holder
 end
