@@ -163,6 +163,10 @@ class SeriesReader:
 
         view = SeriesView(tips=facts.tips, series=series, records=records, is_linear=facts.is_linear)
         on_branch = view.group(facts.commits)
+        is_outdated = any(change.revision < change.record.landed_revision for change in on_branch.values())
+        if is_outdated and not tips.published:
+            # This copy of the deleted branch is not what was merged. Recorded changes are judged by their own commits.
+            on_branch = {change.id: change for change in on_branch.values() if not change.record.landed_revision}
         _report_trailers(view, facts.target_revisions)
         for change in on_branch.values():
             if remaining := await self._find_remaining(view, change, facts):
