@@ -112,14 +112,15 @@ def _annotation(schema: Json, *, is_param: bool) -> str:
     return SCALARS.get(schema.get("type", ""), "Any")
 
 
-def _struct_names(schema: Any) -> Iterator[str]:
-    """Yield the names of all structs in a schema, and in those structs."""
+def _struct_names(schema: Any, *, with_nested: bool = True) -> Iterator[str]:
+    """Yield the names of all structs in a schema and, `with_nested`, in those structs."""
     for key, value in schema.items() if isinstance(schema, dict) else enumerate(schema):
         if key == "$ref" and SCHEMAS[name := value.rpartition("/")[2]].get("type") == "object":
             yield name
-            yield from _struct_names(SCHEMAS[name])
+            if with_nested:
+                yield from _struct_names(SCHEMAS[name])
         elif isinstance(value, dict | list):
-            yield from _struct_names(value)
+            yield from _struct_names(value, with_nested=with_nested)
 
 
 def _struct(name: str) -> Iterator[str]:
@@ -238,7 +239,9 @@ def commands_module(client: str) -> str:
     for method in DOCUMENT["methods"]:
         groups.setdefault(method["name"].partition(".")[0], []).append(method)
     names = {_result(method) for method in DOCUMENT["methods"]}
-    names |= {name for method in DOCUMENT["methods"] for each in _flat(_params(method)) for name in _struct_names(each)}
+    for method in DOCUMENT["methods"]:
+        for parameter in _flat(_params(method)):
+            names.update(_struct_names(parameter, with_nested=False))
     lines = [
         f'"""The typed methods of `{client}`.\n{NOTE}', "from __future__ import annotations", "",
         "from typing import TYPE_CHECKING, Any, Literal, Unpack", "",
