@@ -116,3 +116,13 @@ async def test_a_repair_task_that_needs_another_worker_is_refused(backlog: Backl
     await backlog.add("touch new")
 
     assert await backlog.work("--repair", "t-1") == 5
+
+
+async def test_the_repair_of_the_target_uses_its_attempts(backlog: Backlog) -> None:
+    """An agent that crashes once does not end the repair."""
+    commit_files(backlog.shop, {"bad": ""})
+    await backlog.add("if [ -e tried ]; then rm bad tried; else touch tried; exit 1; fi")
+
+    assert await backlog.work("--repair", "t-1") == 0
+
+    assert (backlog.landed, backlog.runs) == (["t-1"], ["t-1", "t-1"])

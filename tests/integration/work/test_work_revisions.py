@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
@@ -224,3 +225,26 @@ async def test_a_correction_that_rewrites_the_rejected_commit(backlog: Backlog, 
     assert await backlog.work() == 0
 
     assert backlog.files == ["code", "earlier", "example", "list"]
+
+
+async def test_a_repair_does_not_bring_a_dropped_file_back(backlog: Backlog) -> None:
+    """A change that had appended to the file gets only its own lines back."""
+    await backlog.add("echo key > secret")
+    await backlog.add("if again; then grep -v '^[<=>]' secret > new; mv new secret; else echo more >> secret; fi")
+    await backlog.work()
+    await backlog.decide("change.drop", "t-1")
+
+    assert await backlog.work() == 0
+
+    assert backlog.read("secret") == "more"
+
+
+async def test_the_program_of_a_task_cannot_merge(backlog: Backlog) -> None:
+    """The command refuses, although the program runs as the user."""
+    await backlog.add("touch new")
+    await backlog.add(f"{sys.executable} -m claudebench review merge --yes 2> reply; true")
+
+    await backlog.work()
+
+    assert "only the user can merge" in backlog.read("reply")
+    assert not (backlog.shop / "new").exists()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import TYPE_CHECKING
 
@@ -9,6 +10,7 @@ import click
 
 from claudebench.cli.parsing.groups import GroupWithDefault
 from claudebench.cli.parsing.options import example, json_option, with_client
+from claudebench.errors import Unauthorized
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -52,6 +54,7 @@ def merge(client: TerminalClient, ids: tuple[str, ...], yes: bool, json: bool) -
     """
     from claudebench.cli.review.steps import open_review
 
+    _refuse_task_program()
     with open_review(client, json=json) as commands:
         commands.merge(ids, yes=yes)
 
@@ -67,6 +70,7 @@ def reject(client: TerminalClient, id_: str, reason: str, json: bool) -> None:
 
     if not reason.strip() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
         raise click.BadParameter(f"write what is wrong, in at most {REASON_BYTES_MAX} bytes", param_hint="REASON")
+    _refuse_task_program()
     with open_review(client, json=json) as commands:
         commands.reject(id_, reason)
 
@@ -83,5 +87,12 @@ def drop(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
     """
     from claudebench.cli.review.steps import open_review
 
+    _refuse_task_program()
     with open_review(client, json=json) as commands:
         commands.drop(id_, yes=yes)
+
+
+def _refuse_task_program() -> None:
+    """Keep a task's program from deciding by mistake. It runs as the user, so this cannot stop a hostile one."""
+    if task_id := os.environ.get("CLAUDEBENCH_TASK"):
+        raise Unauthorized(f"this program runs for {task_id}; only the user can merge, reject or drop a change")

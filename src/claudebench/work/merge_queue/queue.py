@@ -179,6 +179,10 @@ class MergeQueue:
             if finding.state is ChangeState.LANDED:
                 finding.details = await self.describe(view.changes[finding.id])
                 finding.details.check = await self.checks.find_pass(view.tips.landed) or finding.details.check
+        for change in view.unproven:
+            if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
+                text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
+                self._reporter.announce("kept", text)
         # An edited squash is only recognised as a whole. If the branch is deleted, later reads lack what is recorded.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)

@@ -98,6 +98,7 @@ class SeriesView:
         removals: the changes that must leave it, whether or not they would apply.
         findings: landings and merges that git shows, and the server has not recorded.
         elsewhere: changes that should be in the series, but whose commits this clone has never had.
+        unproven: newly merged changes that the target names, although their lines were not found there.
         is_linear: False if the branch has merge commits, which a rebuild omits.
     """
 
@@ -109,6 +110,7 @@ class SeriesView:
     removals: list[ChangeRemoval] = field(default_factory=list)
     findings: list[ChangeOutcome] = field(default_factory=list)
     elsewhere: list[ChangeRecord] = field(default_factory=list)
+    unproven: list[SeriesChange] = field(default_factory=list)
     is_linear: bool = True
 
     @property
@@ -214,12 +216,14 @@ class SeriesReader:
             finding = SeriesChange(record, merged).outcome(ChangeState.MERGED)
             finding.merged_into = view.tips.target
             view.findings.append(finding)
+            if not {commit.id for commit in merged} <= facts.merged.certain | facts.merged.probable:
+                view.unproven.append(SeriesChange(record, merged))
         if not unmerged:
             return None
 
         # If the target has an earlier revision, the small difference is the correction, which must not be lost.
         if not merged_revision and all(commit.id in facts.merged.probable for commit in unmerged):
-            reason = f"is probably merged: {self._refs.target_name} has nearly all its lines"
+            reason = f"is probably merged: {self._refs.target_name} has nearly all its lines, or its new files"
             view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
             return None
         removed = [commit for commit in unmerged if commit.revision <= record.removed_revision]

@@ -96,8 +96,24 @@ async def cherry_pick(git: Git, commit: str, parent: str, onto: str) -> MergedTr
     if unions - blobs.keys():
         # Only as a last resort, because a custom driver writes temporary files into the user's checkout.
         merged = await _run_merge_tree(replace(git, options=(*git.options, *WITHOUT_UNION)), ours, commit)
-    tree = await _edit_tree(git, merged.tree, blobs) if blobs else merged.tree
+    edits = dict(blobs)
+    for path in sorted(set(merged.deleted) - blobs.keys())[:LIST_FILES_MAX]:
+        base_text, our_text, their_text = await _read_versions(git, path, parent, ours, commit)
+        if our_text is None and base_text and their_text and "\0" not in their_text:
+            text = _mark_added_lines(base_text, their_text)
+            edits[path] = await git.run("hash-object", "-w", "--stdin", stdin=os.fsencode(text))
+    tree = await _edit_tree(git, merged.tree, edits) if edits else merged.tree
     return MergedTree(tree, [path for path in merged.conflicts if path not in blobs], list(blobs))
+
+
+def _mark_added_lines(base_text: str, their_text: str) -> str:
+    """Return the conflict in a file that we have deleted and they have changed.
+
+    Git would leave their whole file, without markers. If a dropped change had created it, that would bring it back.
+    """
+    base_lines = set(base_text.split("\n"))
+    added_lines = [line for line in their_text.split("\n") if line not in base_lines]
+    return "\n".join(["<<<<<<< this file no longer exists", "=======", *added_lines, ">>>>>>> the lines you added", ""])
 
 
 async def without_paths(git: Git, tree: str, paths: Iterable[str]) -> str:

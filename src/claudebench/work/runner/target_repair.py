@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import Conflict
-from claudebench.worker.job import ReleaseTask
+from claudebench.worker.job import FailTask, ReleaseTask
 
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
@@ -67,9 +67,11 @@ class TargetRepair:
             result = await self._runner.run(job)
         except ReleaseTask:  # for example at a usage limit; the task comes back
             raise
-        except (Exception, asyncio.CancelledError):
-            self._runner.pause(failure)
-            self._end(loop)
+        except (Exception, asyncio.CancelledError) as error:
+            is_retried = isinstance(error, FailTask) and error.retryable and job.attempt < job.task["maxAttempts"]
+            if not is_retried:
+                self._runner.pause(failure)
+                self._end(loop)
             raise
         self._end(loop)
         return result

@@ -207,3 +207,12 @@ async def test_a_trailer_with_a_revision_that_never_existed(shop: Shop) -> None:
     await shop.merge()
     assert shop.log("main") == ["mine", "t-1"]
     assert await shop.states("t-1") == ("merged", "completed")
+
+
+async def test_a_trailer_without_its_content(shop: Shop) -> None:
+    """A change that the target only names counts as merged, and a branch keeps its content."""
+    commit = await shop.land("t-1", {"x": "x"})
+    commit_files(shop.path, {"c": "c"}, shop.git("log", "-1", "--format=%B", commit))
+    await shop.queue.rebuild()
+    assert await shop.states("t-1") == ("merged", "completed")
+    assert "claudebench/t-1-" in shop.git("branch", "--contains", commit)
