@@ -23,12 +23,13 @@ from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.history import read_summary
+from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import LandingRefs, queue_up
 from claudebench.work.merge_queue.replay import Replayer, top_of
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
-from claudebench.work.model import DIFF_BYTES_MAX, LANDED, SUMMARY_BYTES_MAX, fit
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, SUMMARY_BYTES_MAX, RoundState, fit
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Collection, Sequence
@@ -86,6 +87,8 @@ class MergeQueue:
         self.replayer = Replayer(self.git)
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
         self.planner = RebuildPlanner(self.replayer, self.checks, self.refs.target_name)
+        # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
+        self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
         self._reporter = reporter
         self._reader = SeriesReader(self.git, self.refs, self.records)

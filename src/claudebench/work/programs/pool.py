@@ -87,6 +87,7 @@ class ProgramPool:
         self._client = client
         self._on_event = on_event
         self._task_loop: TaskLoop | None = None  # set by `control`
+        self._has_ended = False  # whether `control` has ended
         self._queue_pause_reason = ""  # why no program may run, such as a used-up budget; '' if they may
         self._queue_pause_task: asyncio.Future[None] | None = None  # waits for the end of that pause
         self._on_resume: Callable[[], object] = lambda: None
@@ -109,8 +110,10 @@ class ProgramPool:
         finally:
             clock.cancel()
             publisher.cancel()
+            self._has_ended = True
             if self._queue_pause_task:
                 self._queue_pause_task.cancel()
+                await asyncio.wait([self._queue_pause_task])  # `asyncio.run` hangs on a task that is starting a process
 
     @contextmanager
     def use(self, preferred: str = "") -> Iterator[Program]:
@@ -169,6 +172,8 @@ class ProgramPool:
         self, reason: str, until: Callable[[], Awaitable[object]], on_resume: Callable[[], object] = lambda: None
     ) -> None:
         """Claim nothing until `until()` returns or the user ends the pause. Then call `on_resume`."""
+        if self._has_ended:
+            return
         if reason != self._queue_pause_reason:
             self._on_event("paused", reason)
         self._queue_pause_reason = reason

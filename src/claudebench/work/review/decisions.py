@@ -13,9 +13,8 @@ from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
 from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue import target
-from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import CheckResult, RoundState
+from claudebench.work.model import CheckResult
 from claudebench.work.review.items import UNFINISHED, read_item
 from claudebench.work.review.repository import find_change, list_tasks
 from claudebench.worker.job import to_utf8
@@ -114,7 +113,7 @@ def reject(client: Client, series: ReviewedSeries | None, name: str, reason: str
     )
     if series:
         rejection.was_merged |= series.is_unpushed(record.id)
-        state = LocalNotes(series.queue.refs.state_dir / "conversations", RoundState).get(record.id)
+        state = series.queue.conversations.get(record.id)
         rejection.agent = state.agent if state and state.conversation else ""
     why = client.call("task.why", id=record.task_id)
     # A busy worker takes the task by itself.

@@ -14,9 +14,8 @@ from claudebench.retry import doubled_s
 from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.batches import BatchLander
-from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, CodeChange, RoundState, TaskStage, list_names
+from claudebench.work.model import LANDED, CodeChange, TaskStage, list_names
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.rounds import TaskRounds
@@ -49,8 +48,6 @@ class MergeQueueRunner:
         self.slots = AgentSlots(agents)
         self._worktrees = worktrees
         self._reporter = reporter
-        # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
-        self._conversations = LocalNotes(queue.refs.state_dir / "conversations", RoundState)
         self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
 
     async def run(self, job: Job) -> dict[str, Any]:
@@ -168,7 +165,7 @@ class MergeQueueRunner:
         try:
             async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:
                 await attempt.save_metadata(worktree={"path": str(worktree.path), "branch": worktree.branch})
-                last_state = self._conversations.get(earlier.id)
+                last_state = self.queue.conversations.get(earlier.id)
                 if last_state and not worktree.state.agent:
                     worktree.state.agent = last_state.agent
                     worktree.state.conversation = last_state.conversation
@@ -187,7 +184,7 @@ class MergeQueueRunner:
         """Remove the worktree of a finished task, unless it has something that did not land."""
         change = attempt.change
         state = worktree.state
-        self._conversations.put(change.id, state)
+        self.queue.conversations.put(change.id, state)
         if change.is_done and state.revision != change.landed_revision:
             leftovers = ["another change for this task"]
         else:
