@@ -102,6 +102,8 @@ async def open_terminal(
     command: Sequence[str], variables: dict[str, str], folder: Path | None = None, *, columns: int, rows: int
 ) -> AsyncIterator[Terminal]:
     """Run a command on a new terminal. It is killed at the end if it still runs."""
+    # Under xdist, readline exports a size, which programs would prefer to the terminal's own.
+    variables = {name: value for name, value in variables.items() if name not in {"COLUMNS", "LINES"}}
     master, slave = os.openpty()
     fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
     process = await asyncio.create_subprocess_exec(

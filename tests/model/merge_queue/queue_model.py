@@ -234,6 +234,9 @@ class RandomTeam:
             if deletes_branch:
                 self._note("branch deleted")
                 self._hands.delete_landing_branch()
+        if self._has_remote and edited and deletes_branch and not keeps_messages:
+            for name in self._works.keys() & unmerged:
+                self._works[name].may_be_set_aside = True
         if self._is_nested:
             self._mark_untraceable(unmerged)
         elif not keeps_messages and (deletes_branch or edited):
@@ -294,7 +297,7 @@ class RandomTeam:
                 assert state == "set_aside", f"{name} has left the series, but is recorded as {state}"
             elif name in unmerged:
                 assert state == "landed", f"{name} is in the series, but recorded as {state}"
-            elif not work.is_untraceable:
+            elif not work.is_untraceable and not (work.may_be_set_aside and state == "set_aside"):
                 assert state in {"merged", "probably_merged"}, f"{name} is merged, but recorded as {state}"
 
 

@@ -88,9 +88,10 @@ def test_random_operations_lose_nothing(shared: Server, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_many_random_operations_lose_nothing(shared: Server, tmp_path: Path) -> None:
+@pytest.mark.parametrize("seed", range(100, 100 + 10 * int(os.environ.get("SOAK_RUNS", "10"))))
+def test_many_random_operations_lose_nothing(shared: Server, tmp_path: Path, seed: int) -> None:
     """The same is true in many more runs."""
-    run_seeds(shared, tmp_path, range(100, 100 + 10 * int(os.environ.get("SOAK_RUNS", "10"))))
+    run_seeds(shared, tmp_path, [seed])
 
 
 @pytest.mark.parametrize("name", FAULTS)

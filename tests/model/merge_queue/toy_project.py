@@ -44,6 +44,7 @@ class ToyWork:
     rejections: int = 0
     is_dropped: bool = False
     is_untraceable: bool = False
+    may_be_set_aside: bool = False  # after an edited squash, a clone may lack the deleted commits to compare it with
 
     @property
     def is_task(self) -> bool:
