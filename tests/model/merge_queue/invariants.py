@@ -6,7 +6,7 @@ from collections import defaultdict
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.model.merge_queue.toy_project import find_damage, names_in, versions_in
+from tests.model.merge_queue.toy_project import find_damage, name_in, names_in, versions_in
 from tests.support.git import git
 
 from claudebench.work.model import LANDED
@@ -93,7 +93,7 @@ class GitAuditor:
             commit, *parents = ids.split()
             assert len(parents) <= 1, f"{branch} has the merge commit {commit}"
             if parents and not subject.startswith("By hand") and commit not in self._judged_commits:
-                self._judge_commit(repository, commit, parents[0], name=subject.split()[-1])
+                self._judge_commit(repository, commit, parents[0], name=name_in(subject))
 
     def _judge_commit(self, repository: Path, commit: str, parent: str, name: str) -> None:
         """Assert that a commit advances its own work and no other. So it is neither a revert nor a second copy."""
@@ -110,7 +110,8 @@ class GitAuditor:
         versions = versions_in(self.read_files(clone, move.new))
         pulled = [entry.new for entry in _read_reflog(clone / ".git/logs/refs/remotes/origin/main")]
         for line in git(clone, "log", "--format=%H %s", move.new, "--not", move.old, *pulled).splitlines():
-            commit, *_, name = line.split()
+            commit = line.split()[0]
+            name = name_in(line)
             assert name in self._works, f"a former commit of the target is back: {line}"
             work = self._works[name]
             assert not work.is_dropped, f"{name} was merged although it is dropped"

@@ -15,7 +15,7 @@ from tests.model.merge_queue.by_hand import HandEdits
 from tests.model.merge_queue.commands import CloneCommands, NotingReporter
 from tests.model.merge_queue.invariants import ABSENT, GitAuditor
 from tests.model.merge_queue.simulation import SimulatedProcess
-from tests.model.merge_queue.toy_project import FIRST_FILES, TRAITS, ToyWork
+from tests.model.merge_queue.toy_project import FIRST_FILES, TRAITS, ToyWork, name_in
 
 from claudebench.errors import Conflict, Stale
 from claudebench.machine.project import Project
@@ -241,7 +241,7 @@ class RandomTeam:
             self._mark_untraceable(unmerged)
         elif not keeps_messages and (deletes_branch or edited):
             recorded = {commit for change in self._list_open() if change.is_in_series for commit in change.commits}
-            self._mark_untraceable([line.split()[-1] for line in commits if line.split()[0] not in recorded])
+            self._mark_untraceable([name_in(line) for line in commits if line.split()[0] not in recorded])
 
     def _list_open(self) -> list[ChangeRecord]:
         return msgspec.convert(self._client.call("change.list")["changes"], list[ChangeRecord])

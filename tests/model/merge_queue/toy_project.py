@@ -159,3 +159,8 @@ def _repair(files: Files, name: str) -> None:
 
 def _suffixes_in(files: Files, folder: str) -> list[str]:
     return [name.partition("@")[2] for name in names_in(files, folder)]
+
+
+def name_in(subject: str) -> str:
+    """Return the name of the work that a commit's subject ends with."""
+    return subject.removesuffix(" (follow-up)").split()[-1]

@@ -48,7 +48,7 @@ def show(client: TerminalClient, id_: str | None, diff: bool, json: bool) -> Non
 @with_client
 @json_option
 def merge(client: TerminalClient, ids: tuple[str, ...], yes: bool, json: bool) -> None:
-    """Merge landed changes into your branch, if the check passes with them.
+    """Check landed changes, and merge them into your branch.
 
     It asks first if review has not shown a revision, or if another change would be left out or evicted.
     """

@@ -1313,7 +1313,7 @@ class Problems(ApiType, kw_only=True):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
-    changes: list[SetAsideChange] = []
+    changes: list[SetAsideChange]
 
 
 class Question(ApiType, kw_only=True):

@@ -127,7 +127,7 @@ class Problems(msgspec.Struct, rename="camel"):
     asking: list[AskingTask]
     loss: str
     destroyed: list[DestroyedWork]
-    changes: list[SetAsideChange] = []
+    changes: list[SetAsideChange]
 
 
 @dataclass(frozen=True, slots=True)
