@@ -234,9 +234,10 @@ class RandomTeam:
             if deletes_branch:
                 self._note("branch deleted")
                 self._hands.delete_landing_branch()
-        if self._has_remote and edited and deletes_branch and not keeps_messages:
+        if self._has_remote and edited and deletes_branch:
             for name in self._works.keys() & unmerged:
-                self._works[name].may_be_set_aside = True
+                has_trailer = keeps_messages and self._works[name].is_task
+                self._works[name].may_be_set_aside |= not has_trailer
         if self._is_nested:
             self._mark_untraceable(unmerged)
         elif not keeps_messages and (deletes_branch or edited):
@@ -293,7 +294,9 @@ class RandomTeam:
                 assert name not in unmerged, f"{name} is in the series although it is dropped"
                 assert state == "dropped", f"{name} is dropped, but recorded as {state}"
             elif versions.get(name, ABSENT) != work.rejections:
-                assert not work.is_task, f"{name} is {state}, but its latest version is missing"
+                # If another clone has pushed a rejected version meanwhile, the user decides about the correction.
+                is_outdated_on_main = name in self._auditor.read_versions("main")
+                assert not work.is_task or is_outdated_on_main, f"{name} is {state}, but its latest version is missing"
                 assert state == "set_aside", f"{name} has left the series, but is recorded as {state}"
             elif name in unmerged:
                 assert state == "landed", f"{name} is in the series, but recorded as {state}"

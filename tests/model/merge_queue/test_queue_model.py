@@ -84,7 +84,7 @@ def run_seeds(server: Server, folder: Path, seeds: Iterable[int]) -> Counter[str
 
 def test_random_operations_lose_nothing(shared: Server, tmp_path: Path) -> None:
     """Only checked and accepted work is published, none is lost or repeated, and the server agrees with git."""
-    assert run_seeds(shared, tmp_path, (24, 41, 47, 53, 59)).keys() >= CHECKED
+    assert run_seeds(shared, tmp_path, (24, 41, 47, 53, 59, 113)).keys() >= CHECKED
 
 
 @pytest.mark.soak

@@ -38,6 +38,10 @@ class MergedCommits(NamedTuple):
     certain: set[str]
     probable: set[str]
 
+    def has_copies(self, commits: Sequence[LoggedCommit]) -> bool:
+        """Return whether the target has each of the commits, at least probably."""
+        return all(commit.id in self.certain or commit.id in self.probable for commit in commits)
+
 
 class LineEdit(NamedTuple):
     """The addition or removal of a line, anywhere in a file."""

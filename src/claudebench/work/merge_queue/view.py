@@ -216,13 +216,13 @@ class SeriesReader:
             finding = SeriesChange(record, merged).outcome(ChangeState.MERGED)
             finding.merged_into = view.tips.target
             view.findings.append(finding)
-            if not {commit.id for commit in merged} <= facts.merged.certain | facts.merged.probable:
+            if not facts.merged.has_copies(merged):
                 view.unproven.append(SeriesChange(record, merged))
         if not unmerged:
             return None
 
         # If the target has an earlier revision, the small difference is the correction, which must not be lost.
-        if not merged_revision and all(commit.id in facts.merged.probable for commit in unmerged):
+        if not merged_revision and facts.merged.has_copies(unmerged):
             reason = f"is probably merged: {self._refs.target_name} has nearly all its lines, or its new files"
             view.removals.append(ChangeRemoval(change, ChangeState.PROBABLY_MERGED, reason))
             return None
