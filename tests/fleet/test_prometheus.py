@@ -35,6 +35,7 @@ NO_DATA_WHILE_WELL = {
     *("Alerts", "Errors per minute", "claudebench_circuits_not_closed"),
     *("claudebench_tasks_stuck", "claudebench_task_dead_letters", "claudebench_event_dead_letters"),
 }
+NO_DATA_WITHOUT_CHANGES = {"Mean check time and wait"}
 NO_DATA_WITHOUT_OWN_STORE = {"Changes not on disk yet", "claudebench_store_aof_ok"}
 
 
@@ -152,7 +153,7 @@ async def test_dashboard_and_alerts_have_data(fleet: Fleet) -> None:
         await client.call("task.create", text="Wait for the slow worker")
         await eventually(lambda: fleet.query("claudebench_queue_waiting_seconds > 0"), PATIENCE_S)
         empty = {title for title, wanted in queries.items() if not any([await fleet.query(each) for each in wanted])}
-    assert empty <= NO_DATA_WHILE_WELL | NO_DATA_WITHOUT_OWN_STORE
+    assert empty <= NO_DATA_WHILE_WELL | NO_DATA_WITHOUT_CHANGES | NO_DATA_WITHOUT_OWN_STORE
 
 
 def _queries() -> dict[str, list[str]]:

@@ -242,7 +242,12 @@ class RandomTeam:
             self._mark_untraceable(unmerged)
         elif not keeps_messages and (deletes_branch or edited):
             recorded = {commit for change in self._list_open() if change.is_in_series for commit in change.commits}
-            self._mark_untraceable([name_in(line) for line in commits if line.split()[0] not in recorded])
+            unrecorded = [name_in(line) for line in commits if line.split()[0] not in recorded]
+            self._mark_untraceable(unrecorded)
+            # A commit that no clone has seen can rewrite a line of the others. That is a heavy edit without trailers.
+            sharing_a_line = [name for name in unmerged if "conflict" in self._works[name].traits]
+            if deletes_branch and set(sharing_a_line) & set(unrecorded):
+                self._mark_untraceable(sharing_a_line)
 
     def _list_open(self) -> list[ChangeRecord]:
         return msgspec.convert(self._client.call("change.list")["changes"], list[ChangeRecord])
