@@ -50,7 +50,7 @@ def excerpt(text: str) -> str:
 
 @dataclass(slots=True)
 class RunningTaskRow:
-    """A task that the worker holds. The times are those of `monotonic`."""
+    """A task that the worker holds. Times are on the monotonic clock."""
 
     job: Job
     began_s: float = field(default_factory=monotonic)

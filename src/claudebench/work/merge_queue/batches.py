@@ -236,7 +236,7 @@ class BatchLander:
         if entry.submission.is_repair:
             return None
         compared: list[RepairHold] = []
-        # Choose anew each time, because repairs begin and end while git runs.
+        # Read the list again in each iteration, because repairs begin and end while git runs.
         while hold := next((hold for hold in self._holds if hold not in compared), None):
             compared.append(hold)
             if ALL_PATHS in hold.paths:
@@ -310,7 +310,7 @@ class BatchLander:
         steps = plan.steps
         tried: set[QueueEntry] = set()
         while len(self._batch) < size_limit:
-            # Choose anew each time, because more changes arrive while git runs.
+            # Read the list again in each iteration, because more changes arrive while git runs.
             entries = [entry for entry in self._suspects or self._waiting if entry not in tried]
             entry = max(filter(self._may_land, entries), key=lambda entry: entry.submission.is_repair, default=None)
             if entry is None:

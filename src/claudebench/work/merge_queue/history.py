@@ -87,7 +87,7 @@ async def read_commits(git: Git, ids: Iterable[str]) -> list[SeriesCommit]:
 async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: Iterable[str]) -> BranchContent:
     """Return the commits of `tip` that are no ancestors of `target`.
 
-    If the target was rewritten, its former commits are left out, except those of tasks. They are recognised by the
+    If the target was rewritten, its former commits are left out, except task commits. They are recognised by the
     reflog of `target_ref` and by `bases`, the target commits that the series was built on.
 
     Raises:

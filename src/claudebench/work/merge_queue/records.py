@@ -53,7 +53,7 @@ class ChangeRecords:
         return msgspec.convert(pages[0]["series"], SeriesRecord), _by_id(pages)
 
     async def find(self, ids: Sequence[str]) -> dict[str, ChangeRecord]:
-        """Return those of the changes that the server knows, by id."""
+        """Return the changes' records by id. Unknown ids are omitted."""
         pages = []
         for start in range(0, len(ids), IDS_MAX):
             pages += await self._read_pages(ids=ids[start : start + IDS_MAX])

@@ -9,7 +9,7 @@ local function find_task(task_id)
   return number and load_task(number)
 end
 
--- Returns the change with this id, or that of the task with this id, or nil.
+-- Returns the change for a change id or a task id, or nil.
 local function find_change(any_id)
   local t = find_task(any_id)
   if t then return change_of(t) end

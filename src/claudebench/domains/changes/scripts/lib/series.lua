@@ -32,7 +32,7 @@ local function refuse_series(s)
   if not is_shared(s.name) then return refuse_other(s.member, 'the series') end
 end
 
--- Returns an error unless `term` is that of the latest rebuild. Below the floor, the store may have lost a later term.
+-- Returns an error unless `term` is the latest rebuild's term. Below the floor, the store may have lost a later term.
 local function refuse_term(s, term)
   local floor = tonumber(redis.call('HGET', k_meta, 'floor') or 0)
   if tonumber(term) == s.term and s.term >= floor then return nil end
