@@ -44,6 +44,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         target: the branch for which the work is meant, such as `main`.
         setup: the shell command that prepares a new worktree, or ''.
         check: the shell command that a change must pass, or ''.
+        directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
     """
@@ -51,6 +52,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     target: str
     setup: str = ""
     check: str = ""
+    directory: str = ""
     remote: str = ""
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
 

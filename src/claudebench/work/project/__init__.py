@@ -1,0 +1,1 @@
+"""Finds, tries and confirms the setup and check commands of a project."""
