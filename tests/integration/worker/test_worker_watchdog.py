@@ -59,6 +59,8 @@ async def wait_for_status(workers: Workers, id_: str, status: str) -> Any:
 async def test_blocked_workers_keep_their_tasks(shared: Server, tmp_path: Path) -> None:
     """A held interpreter lock and a blocked event loop may last longer than a worker may be silent."""
     async with started(shared, tmp_path) as workers:
+        # With a free slot, the first worker's open claim could receive the task that is meant for the second.
+        workers.environment["CONCURRENCY"] = "1"
         tasks = []
         for type_ in ("hold_lock", "block"):
             process = await workers.start()

@@ -19,7 +19,7 @@ task_loop.HEARTBEAT_S = 0.1
 task_loop.DEAD_AFTER_MS = int(os.environ.get("DEAD_AFTER_MS", task_loop.DEAD_AFTER_MS))
 watchdog.END_AFTER_S = 0.5
 worker_module.EXIT_WITHIN_S = 0.1
-worker = Worker("tester", concurrency=2)
+worker = Worker("tester", concurrency=int(os.environ.get("CONCURRENCY", "2")))
 
 
 def wait_for_file(job: Job, folder: str) -> int:
