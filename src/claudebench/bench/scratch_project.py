@@ -72,7 +72,8 @@ class ScratchProject:
         log = self.shell(f"git log --reverse --format='%H %(trailers:key=Task,valueonly,separator=%x2C)' {branch}")
         commits = []
         for line in log.splitlines():
-            commit, _, task = line.partition(" ")
+            commit, _, trailer = line.partition(" ")
+            task, _, _revision = trailer.partition(" ")
             commits.append((commit, task))
         return commits
 

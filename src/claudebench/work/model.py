@@ -44,7 +44,7 @@ class TaskStage(StrEnum):
 class Feedback(TypedDict, total=False):
     """The reason why a change came back to its agent. Programs receive it as part of the task's JSON."""
 
-    kind: Literal["conflict", "check failed", "push refused"]
+    kind: Literal["conflict", "hook failed", "check failed", "push refused"]
     text: str  # instructions for the agent
     files: list[str]  # the files with conflicts
     output: str  # the end of the check output
@@ -65,6 +65,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         agent: the name of the program that ran last.
         conversation: the id with which that program's conversation can be resumed.
         summary: what the agent last wrote about its work.
+        message: the commit message that the agent has written; '' if it has written none.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
         feedback: why the change came back; empty if it has not.
@@ -78,6 +79,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     agent: str = ""
     conversation: str = ""
     summary: str = ""
+    message: str = ""
     request: str = ""
     rejections: int = 0
     feedback: Feedback = {}
@@ -92,6 +94,18 @@ class Snapshot(NamedTuple):
 
     base: str
     commit: str
+
+
+class Revision(NamedTuple):
+    """A task's work and its final commit message, before they enter the merge queue.
+
+    A correction also has a `follow_up_message`, which is used if it cannot be folded into the earlier commit.
+    """
+
+    number: int
+    snapshot: Snapshot
+    message: str
+    follow_up_message: str = ""
 
 
 class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

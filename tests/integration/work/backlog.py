@@ -44,7 +44,7 @@ echo $task >> ~/runs
 again() {{ grep -q '"feedback":' ~/$task.json; }}
 rejected() {{ grep -q 'rejected in review' ~/$task.json; }}
 started() {{ [ $(wc -l < ~/runs) -ge $1 ]; }}
-landed() {{ git log {LANDED} | grep -q "Task: $1$"; }}
+landed() {{ git log {LANDED} | grep -q "Task: $1 "; }}
 wait_until() {{ until "$@"; do sleep 0.1; done; }}
 keep_both_sides() {{ grep -v '^[<=>|]' $1 | sort -u > resolved; mv resolved $1; }}
 report() {{ "{sys.executable}" -m claudebench task finish "$@" > /dev/null; }}
@@ -187,4 +187,5 @@ class Backlog:
     def landed(self) -> list[str]:
         """The task of each landed commit, oldest first."""
         trailers = "--format=%(trailers:key=Task,valueonly)"
-        return git(self.shop, "log", "--reverse", trailers, "--ignore-missing", LANDED, "--").split()
+        values = git(self.shop, "log", "--reverse", trailers, "--ignore-missing", LANDED, "--")
+        return [value.split()[0] for value in values.splitlines() if value]

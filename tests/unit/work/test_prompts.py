@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from claudebench.work.change import ChangeRecord
+from claudebench.work.commit_message import CommitStyle
 from claudebench.work.model import CheckResult
 from claudebench.work.prompts import (
     SLOW_CHECK_S,
@@ -25,8 +26,8 @@ def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
     """A new conversation gets them in any round. Both are asked last for a summary of the whole change."""
     task = {**TASK, "feedback": describe_conflict(["a.py"], has_markers_left=True)}
     rule = describe_check("make test", usual_s=1)
-    new = write_prompt(task, CHANGE, WORKTREE, rule)
-    resumed = write_prompt(task, CHANGE, WORKTREE, rule, is_resumed=True)
+    new = write_prompt(task, CHANGE, WORKTREE, rule, CommitStyle())
+    resumed = write_prompt(task, CHANGE, WORKTREE, rule, CommitStyle(), is_resumed=True)
 
     assert ("`make test`" in new, "`make test`" in resumed) == (True, False)
     assert all("markers are still in it" in each and each.endswith(SUMMARY) for each in (new, resumed))
@@ -36,7 +37,7 @@ def test_a_part_reads_the_task_that_was_split() -> None:
     """The user wrote the requirements there, and the text of a part is short."""
     parent = {"id": "t-1", "text": "Document everything", "description": "In British English."}
 
-    prompt = write_prompt({**TASK, "parent": parent}, CHANGE, WORKTREE, "")
+    prompt = write_prompt({**TASK, "parent": parent}, CHANGE, WORKTREE, "", CommitStyle())
 
     assert "t-1: Document everything\nIn British English." in prompt
 

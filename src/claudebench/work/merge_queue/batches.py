@@ -18,7 +18,7 @@ import msgspec
 
 from claudebench.errors import Stale
 from claudebench.work.git import GitError
-from claudebench.work.merge_queue.history import SeriesCommit, mark_follow_up, read_merged_revisions
+from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
@@ -74,6 +74,7 @@ class RevisionSubmission:
 
     Args:
         epoch: the epoch in which the worker holds the task.
+        follow_up_message: replaces `message` if the revision becomes a further commit of its change.
         is_repair: whether other repairs wait for this one. It then goes first.
         on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
     """
@@ -84,6 +85,7 @@ class RevisionSubmission:
     revision: int
     snapshot: Snapshot
     message: str
+    follow_up_message: str = ""
     agent: str = ""
     is_repair: bool = False
     on_stage: Callable[[TaskStage], Awaitable[None]]
@@ -357,7 +359,7 @@ class BatchLander:
         if entry.verdict.done():  # its submitter has stopped waiting meanwhile
             return steps
         self._batch.append(entry)
-        return _mark_if_follow_up(extended, change_id, was_merged=bool(record and record.merged_revision))
+        return _mark_if_follow_up(extended, entry.submission, was_merged=bool(record and record.merged_revision))
 
     async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""
@@ -463,11 +465,13 @@ async def _report_stage(entries: Sequence[QueueEntry], stage: TaskStage) -> None
             entry.answer(result)
 
 
-def _mark_if_follow_up(steps: list[ReplayStep], change_id: str, *, was_merged: bool) -> list[ReplayStep]:
+def _mark_if_follow_up(
+    steps: list[ReplayStep], submission: RevisionSubmission, *, was_merged: bool
+) -> list[ReplayStep]:
     """Return the steps with a change's last commit marked, if the series or the target has an earlier one."""
-    *earlier, last = [index for index, step in enumerate(steps) if step.source.change_id == change_id]
+    *earlier, last = [index for index, step in enumerate(steps) if step.source.change_id == submission.change_id]
     if not earlier and not was_merged:
         return steps
     source, tree = steps[last]
-    marked = replace(source, message=mark_follow_up(source.message))
+    marked = replace(source, message=submission.follow_up_message or submission.message)
     return [*steps[:last], ReplayStep(marked, tree), *steps[last + 1 :]]

@@ -1,10 +1,6 @@
-"""Reads a series from git, and writes the commit messages that identify its changes.
+"""Reads a series from git.
 
-A task's commit ends with two trailers, which name the task, the change and its revision:
-
-    Task: t-3
-    Task-Change: 9f2c41d07be3.2
-
+A task's commit has a trailer that names the task, the change and its revision; see `work/commit_message.py`.
 Any other commit is a change without a task. Its id comes from its author, date and message, which a replay keeps.
 """
 
@@ -13,30 +9,27 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import textwrap
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import CHANGE_ID_LENGTH
+from claudebench.work.commit_message import REVISION, TASK_TRAILER
 from claudebench.work.merge_queue import takeover
 from claudebench.work.merge_queue.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, SUMMARY_BYTES_MAX, fit
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.work.git import Git
 
-SUBJECT_MAX = 72
-FOLLOW_UP = " (follow-up)"
 SERIES_MAX = 1000  # commits
 BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series
 COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
-TASK_ID = re.compile(r"t-[0-9]{1,18}")
-REVISION = re.compile(rf"([0-9a-f]{{{CHANGE_ID_LENGTH}}})\.([1-9][0-9]{{0,5}})")
-QUOTED_REVISION = re.compile(rf"^[ \t*>-]*Task-Change: {REVISION.pattern}[ \t\r]*$", re.MULTILINE)
+QUOTED_REVISION = re.compile(rf"^[ \t*>-]*(?:Task: t-\d+ \(|Task-Change: ){REVISION}\)?[ \t\r]*$", re.MULTILINE)
+"""Our trailer in this or the previous format, also as a squash quotes it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,26 +49,6 @@ class BranchContent(NamedTuple):
 
     commits: list[SeriesCommit]
     is_linear: bool
-
-
-def write_message(text: str, summary: str, task_id: str, change_id: str, revision: int) -> str:
-    """Return a revision's commit message: the task's first line, the agent's summary, and the trailers."""
-    description = f"{_subject(text) or task_id}\n\n{_sanitise(summary)}".strip()
-    return f"{description}\n\nTask: {task_id}\nTask-Change: {change_id}.{revision}"
-
-
-def mark_follow_up(message: str) -> str:
-    """Return a message whose subject shows that the change has an earlier commit."""
-    subject, _, rest = message.partition("\n")
-    return f"{_subject(subject, SUBJECT_MAX - len(FOLLOW_UP))}{FOLLOW_UP}\n{rest}"
-
-
-def read_summary(message: str) -> str:
-    """Return the paragraphs between a message's subject and our trailers."""
-    paragraphs = message.strip().split("\n\n")[1:]
-    if paragraphs and re.match(r"Task(-\w+)?: ", paragraphs[-1]):
-        paragraphs.pop()
-    return fit("\n\n".join(paragraphs), SUMMARY_BYTES_MAX)
 
 
 async def read_commits(git: Git, ids: Iterable[str]) -> list[SeriesCommit]:
@@ -198,12 +171,12 @@ async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCom
 
 def _identify(commit: LoggedCommit) -> SeriesCommit:
     fields = (commit.id, commit.parent, commit.tree, commit.message, commit.author)
-    task_id = commit.trailer("Task")
-    if TASK_ID.fullmatch(task_id):
-        if trailer := REVISION.fullmatch(commit.trailer("Task-Change")):
-            return SeriesCommit(*fields, change_id=trailer[1], revision=int(trailer[2]), task_id=task_id)
-        if change_id := takeover.read_change_id(commit):
-            return SeriesCommit(*fields, change_id=change_id, revision=1, task_id=task_id)
+    # A project can have `Task` trailers of its own.
+    trailers = [match for value in commit.trailers("Task") if (match := TASK_TRAILER.fullmatch(value))]
+    trailer = trailers[0] if len(trailers) == 1 else TASK_TRAILER.fullmatch(takeover.convert_trailers(commit))
+    if trailer:
+        revision = int(trailer["revision"])
+        return SeriesCommit(*fields, change_id=trailer["change"], revision=revision, task_id=trailer["task"])
     # The author's name is left out, because git trims its punctuation in a replay.
     digest = _digest([commit.author["GIT_AUTHOR_EMAIL"], commit.author["GIT_AUTHOR_DATE"], commit.message])
     return SeriesCommit(*fields, change_id=digest[:CHANGE_ID_LENGTH], revision=1, task_id="")
@@ -211,15 +184,3 @@ def _identify(commit: LoggedCommit) -> SeriesCommit:
 
 def _digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value).encode()).hexdigest()
-
-
-def _sanitise(text: str) -> str:
-    """Return a bounded text without control characters, and without anything that looks like one of our trailers."""
-    text = re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", "", fit(text, SUMMARY_BYTES_MAX))
-    return re.sub(r"\b(Task(?:-\w+)?):", r"\1 -", text).strip()
-
-
-def _subject(text: str, length_max: int = SUBJECT_MAX) -> str:
-    """Return the first line of a text, shortened to a commit subject."""
-    line = " ".join(_sanitise(text).partition("\n")[0].split())
-    return line if len(line) <= length_max else f"{textwrap.wrap(line, length_max - 3)[0]}..."

@@ -18,18 +18,19 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ChangeOutcome, ChangeState
+from claudebench.work.commit_message import CommitStyle, read_summary
 from claudebench.work.git import Git
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checks import TreeChecker
-from claudebench.work.merge_queue.history import read_summary
+from claudebench.work.merge_queue.commit_style import read_style
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import LandingRefs, queue_up
 from claudebench.work.merge_queue.replay import Replayer, top_of
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
-from claudebench.work.model import DIFF_BYTES_MAX, LANDED, SUMMARY_BYTES_MAX, RoundState, fit
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Collection, Sequence
@@ -88,6 +89,7 @@ class MergeQueue:
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
         self.planner = RebuildPlanner(self.replayer, self.checks, self.refs.target_name)
         # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
+        self._style: CommitStyle | None = None
         self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
         self._reporter = reporter
@@ -231,11 +233,17 @@ class MergeQueue:
         outcome.details.agent = agent
         return outcome
 
+    async def commit_style(self) -> CommitStyle:
+        """Return how the project writes commit messages. It is read once."""
+        if self._style is None:
+            self._style = await read_style(self.git, f"refs/heads/{self.project.target}")
+        return self._style
+
     async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
         """Return a change's files, diff and summary, as its commits have them."""
         ranges = [(commit.parent, commit.id) for commit in change.commits]
         details = await describe_change(self.git, ranges, diff_bytes_max)
-        details.summary = fit(read_summary(change.commits[-1].message), SUMMARY_BYTES_MAX)
+        details.summary = read_summary(change.commits[-1].message, change.record.title or change.commits[0].subject)
         return details
 
     async def _remove(self, removals: Sequence[ChangeRemoval], findings: Sequence[ChangeOutcome] = ()) -> None:

@@ -8,8 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
+from claudebench.work.commit_message import find_message, without_task_trailer
+from claudebench.work.git import OWN_IDENTITY
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.model import SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
+from claudebench.work.merge_queue.commit_log import read_log
+from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
@@ -31,8 +34,12 @@ NO_HOOK = (
 )
 
 
-async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> str:
-    """Let an agent do the task, and return its summary. Raise if it fails or has a question."""
+async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
+    """Let an agent do the task, and put its summary and commit message into the worktree's state.
+
+    Raise if it fails or has a question.
+    """
+    start = worktree.head
     program, ending = await _run_available_program(attempt, worktree)
     summary = fit(ending.report.get("summary") or ending.answer, SUMMARY_BYTES_MAX)
     if not summary:
@@ -53,7 +60,39 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> str:
     has_outdated_parts = attempt.planned_parts and worktree.state.phase is RoundPhase.WRITE
     if parts or has_outdated_parts:
         await attempt.save_parts(parts)
-    return summary
+
+    is_log = not ending.report.get("summary") and not ending.answer
+    message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
+    worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
+    worktree.state.summary = summary
+
+
+async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summary: str, start: str) -> str:
+    """Return the commit message after a run whose summary has no subject line; '' selects the default message."""
+    state = worktree.state
+    problem = state.feedback.get("kind")
+    # After a repair, agents often report only the repair. The earlier message still describes the change.
+    if problem in {"conflict", "check failed"}:
+        return state.message
+    if own_message := await _read_own_message(attempt, worktree, start):
+        return own_message
+    if problem == "hook failed":
+        return state.message
+    is_correction = not problem and state.request == attempt.request
+    if is_correction and state.message:
+        subject = state.message.partition("\n")[0]
+        return f"{subject}\n\n{summary}"
+    return ""
+
+
+async def _read_own_message(attempt: CodingAttempt, worktree: Worktree, start: str) -> str:
+    """Return the message of the agent's own commit, if it has made exactly one since `start`. Otherwise return ''."""
+    others = (start, LANDED, f"refs/heads/{attempt.queue.project.target}")
+    revisions = [f"refs/heads/{worktree.branch}", *(f"^{other}" for other in others)]
+    commits = await read_log(attempt.queue.git, revisions, "--ignore-missing", "--max-count=2")
+    if len(commits) != 1 or commits[0].is_merge or commits[0].author.items() & OWN_IDENTITY.items():
+        return ""
+    return find_message(without_task_trailer(commits[0].message), await attempt.queue.commit_style())
 
 
 async def list_prerequisites(attempt: CodingAttempt) -> list[str]:
@@ -106,7 +145,8 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     previous_agent = state.agent
     conversation = state.conversation if previous_agent == program.name else ""
     rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
-    prompt = write_prompt(task, attempt.change, worktree, rule, is_resumed=bool(conversation))
+    style = await attempt.queue.commit_style()
+    prompt = write_prompt(task, attempt.change, worktree, rule, style, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     assignment = Assignment(task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree))
 

@@ -14,10 +14,17 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
+from claudebench.work.commit_message import (
+    default_message,
+    mark_follow_up,
+    read_summary,
+    without_task_trailer,
+    write_message,
+)
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.history import read_commits, read_summary, write_message
-from claudebench.work.model import REASON_BYTES_MAX, RoundPhase, TaskStage, fit, list_names
+from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, describe_refusal
@@ -66,16 +73,14 @@ class TaskRounds:
                     await self._wait_for_repair_turn(repair_turn, self._contested)
                 if self._contested or self._evicted or self._state.phase is not RoundPhase.SUBMIT:
                     await self._work()
-                snapshot = await self._worktree.snapshot()
-                if unresolved := await self._worktree.unresolved():
-                    feedback = describe_conflict(unresolved, has_markers_left=True)
-                    await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
+                revision = await self._prepare_revision()
+                if not revision:
                     continue
-                verdict = await self._submit(snapshot)
+                verdict = await self._submit(revision)
             is_only_split = verdict.kind == "unchanged" and self._attempt.planned_parts
             if verdict.kind == "landed" or is_only_split:
                 return
-            await self._prepare_next_round(verdict, snapshot)
+            await self._prepare_next_round(verdict, revision.snapshot)
         raise TaskInterrupted(f"its change had {SUBMISSIONS_MAX} conflicts in a row", CONFLICT_DELAY_S)
 
     def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
@@ -104,7 +109,8 @@ class TaskRounds:
         is_resubmitted = state.revision > change.landed_revision
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
-            state.summary = read_summary(self._evicted[-1].message)
+            state.summary = read_summary(self._evicted[-1].message, change.title)
+            state.message = without_task_trailer(self._evicted[-1].message)
             state.request = state.request or self._attempt.request
             state.rejections = change.rejections
             self._enter(RoundPhase.SUBMIT)
@@ -158,7 +164,7 @@ class TaskRounds:
             conflicts = self._state.feedback.get("files")
             reason = f"has a conflict in {list_names(conflicts)}, which its agent is repairing" if conflicts else ""
             await attempt.update_change(ChangeState.WORKING, reason=fit(reason, REASON_BYTES_MAX))
-            self._state.summary = await run_agent(attempt, self._worktree)
+            await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
         self._state.request = attempt.request
         self._state.rejections = attempt.change.rejections
@@ -183,11 +189,28 @@ class TaskRounds:
             event = "repairing" if self._is_conflict_reported else "conflict"
             attempt.reporter.report(self._job, event, f"{self._back_with_agent}: {list_names(conflicts)}")
 
-    async def _submit(self, snapshot: Snapshot) -> LandingVerdict:
-        """Queue the work as the change's next revision, and wait for the verdict."""
+    async def _prepare_revision(self) -> Revision | None:
+        """Return the work as the change's next revision, or None if it has gone back to the agent."""
+        snapshot = await self._worktree.snapshot()
+        if unresolved := await self._worktree.unresolved():
+            feedback = describe_conflict(unresolved, has_markers_left=True)
+            await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
+            return None
+        return self._create_revision(snapshot)
+
+    def _create_revision(self, snapshot: Snapshot) -> Revision:
+        change = self._attempt.change
+        number = max(change.revision, self._state.revision) + 1
+        draft = self._state.message or default_message(self._job.text, self._state.summary)
+        message = write_message(draft, self._job.id, change.id, number)
+        follow_up_message = mark_follow_up(message) if change.landed_revision else ""
+        return Revision(number, snapshot, message, follow_up_message)
+
+    async def _submit(self, revision: Revision) -> LandingVerdict:
+        """Queue a revision, and wait for the verdict."""
         attempt = self._attempt
-        revision = max(attempt.change.revision, self._state.revision) + 1
-        self._state.revision = revision
+        snapshot = revision.snapshot
+        self._state.revision = revision.number
         self._state.submitted = snapshot.commit
         self._worktree.save_state()
         if snapshot.commit == snapshot.base:
@@ -196,14 +219,17 @@ class TaskRounds:
             task_id=self._job.id,
             epoch=self._job.epoch,
             change_id=attempt.change.id,
-            revision=revision,
+            revision=revision.number,
             snapshot=snapshot,
-            message=write_message(self._job.text, self._state.summary, self._job.id, attempt.change.id, revision),
+            message=revision.message,
+            follow_up_message=revision.follow_up_message,
             agent=self._state.agent,
             is_repair=bool(self._contested),
             on_stage=self._show_queue_stage,
         )
-        await attempt.update_change(ChangeState.QUEUED, revision=revision, dependsOn=await list_prerequisites(attempt))
+        await attempt.update_change(
+            ChangeState.QUEUED, revision=revision.number, dependsOn=await list_prerequisites(attempt)
+        )
         attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
         with attempt.slots.lend():
             return await attempt.lander.submit(submission)

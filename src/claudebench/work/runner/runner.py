@@ -169,6 +169,7 @@ class MergeQueueRunner:
                 if last_state and not worktree.state.agent:
                     worktree.state.agent = last_state.agent
                     worktree.state.conversation = last_state.conversation
+                    worktree.state.message = last_state.message
                     worktree.state.request = last_state.request
                 await TaskRounds(attempt, worktree).run()
                 attempt.change = await self._read_change(job)

@@ -55,13 +55,12 @@ async def _add_own_commits(git: Git, upstream: str, base: str, change_id: str) -
     An agent that amends or resets its rejected commit wants that content gone. The series still has it, so its removal
     must be part of the correction.
     """
-    trailer = f"Task-Change: {change_id}"
-    options = ("--reverse", f"--max-count={OWN_COMMITS_MAX}", "--min-parents=1", f"--grep=^{trailer}")
+    options = ("--reverse", f"--max-count={OWN_COMMITS_MAX}", "--min-parents=1", f"--grep=^Task.*{change_id}")
     commits = await git.run("rev-list", *options, base, f"^{upstream}", "--")
     for commit in commits.split():
         merged = await cherry_pick(git, commit, f"{commit}^", upstream)
         if not merged.conflicts:
-            upstream = await git.commit(merged.tree, f"Restore the landed work\n\n{trailer}", upstream)
+            upstream = await git.commit(merged.tree, f"Restore the landed work\n\nTask: {change_id}", upstream)
     return upstream
 
 

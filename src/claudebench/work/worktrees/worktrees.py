@@ -87,6 +87,11 @@ class Worktree:
         return self._files.record.base
 
     @property
+    def head(self) -> str:
+        """The commit at which the worker last left the branch."""
+        return self._files.record.head or self.base
+
+    @property
     def directory(self) -> Path:
         """Where the program runs: the subdirectory in which the worker was started, if the worktree has it."""
         subdirectory = self.path / self._files.checkout.subdirectory

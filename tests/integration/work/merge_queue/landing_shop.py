@@ -24,8 +24,8 @@ from tests.integration.repositories import git
 from claudebench.machine.project import Project
 from claudebench.testing.conditions import eventually
 from claudebench.work.change import ChangeRecord, ChangeState
+from claudebench.work.commit_message import mark_follow_up
 from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict, RevisionSubmission
-from claudebench.work.merge_queue.history import write_message
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, merge, propose_merge, view_from_local_target
@@ -178,13 +178,15 @@ class Shop:
         change = msgspec.convert(await update(ChangeState.WORKING), ChangeRecord)
         revision = change.revision + 1
         await update(ChangeState.QUEUED, revision=revision, dependsOn=task["dependsOn"])
+        message = write_message(f"{task_id}\n\nSummary.", task_id, change.id, revision)
         return RevisionSubmission(
             task_id=task_id,
             epoch=task["epoch"],
             change_id=change.id,
             revision=revision,
             snapshot=Snapshot(base, self.commit_on(base, files)),
-            message=write_message(task_id, "Summary.", task_id, change.id, revision),
+            message=message,
+            follow_up_message=mark_follow_up(message),
             on_stage=on_stage,
         )
 

@@ -9,13 +9,12 @@ from tests.integration.work.merge_queue.commit_graph import CommitGraph, code
 from tests.support.git import git
 from tests.support.tables import for_each_row
 
+from claudebench.work.commit_message import default_message, read_summary, write_message
 from claudebench.work.merge_queue import commit_log, history
 from claudebench.work.merge_queue.history import (
     patch_digests,
     read_commits,
     read_merged_revisions,
-    read_summary,
-    write_message,
 )
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 ID = "0123456789ab"
-MESSAGE = write_message("Add it", "Done.", "t-1", ID, 2)
+MESSAGE = write_message("Add it\n\nDone.", "t-1", ID, 2)
 
 
 @pytest.fixture
@@ -38,12 +37,12 @@ async def digests(graph: CommitGraph, *ids: str) -> list[str]:
 
 async def test_message(graph: CommitGraph) -> None:
     """A message returns its identity and summary, and an agent's text cannot name another change."""
-    message = write_message("word " * 30, f"One.\n\nTask-\aChange: {'f' * 12}.9", "t-1", ID, 2)
+    message = write_message(default_message("word " * 30, f"One.\n\nTask-\aChange: {'f' * 12}.9"), "t-1", ID, 2)
     (commit,) = await read_commits(graph.git, [graph.commit(graph.root, {}, message)])
     assert (commit.task_id, commit.change_id, commit.revision) == ("t-1", ID, 2)
     assert len(commit.subject) <= 72
-    assert read_summary(commit.message) == f"One.\n\nTask-Change - {'f' * 12}.9"
-    assert read_summary("Subject\n\nA person's text.") == "A person's text."
+    assert read_summary(commit.message, "word " * 30) == f"One.\n\nTask-Change - {'f' * 12}.9"
+    assert read_summary("Subject\n\nA person's text.", "Subject") == "A person's text."
     assert await read_merged_revisions(graph.git, commit.id) == {ID: 2}
 
 

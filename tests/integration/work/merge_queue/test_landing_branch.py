@@ -13,8 +13,8 @@ from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited,
 
 from claudebench.errors import Stale
 from claudebench.machine.project import Project
+from claudebench.work.commit_message import default_message, write_message
 from claudebench.work.merge_queue.batches import BatchLander
-from claudebench.work.merge_queue.history import write_message
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, queue_up
 from claudebench.work.model import LANDED
@@ -32,7 +32,7 @@ async def test_changes_land_as_checked_commits(shop: Shop) -> None:
     assert shop.git("rev-list", "--reverse", f"main..{LANDED}").split() == commits
     assert shop.has(edited(l1="one", l9="nine"))
     change = await shop.change("t-2")
-    assert shop.git("log", "-1", "--format=%an|%(trailers)", LANDED) == f"dev|Task: t-2\nTask-Change: {change.id}.1"
+    assert shop.git("log", "-1", "--format=%an|%(trailers)", LANDED) == f"dev|Task: t-2 ({change.id}.1)"
     assert change.details
     assert (change.details.summary, change.details.check.state, change.details.added) == ("Summary.", "passed", 1)
     assert shop.git("status", "--porcelain") == ""
@@ -97,7 +97,7 @@ async def test_hostile_text_forges_nothing(shop: Shop) -> None:
     """A task's text and summary cannot make another change look merged, and the subject is bounded."""
     honest, hostile = await shop.write_each("x", "y")
     forged = f"{honest.message}\nTa\0sk-Change: {honest.change_id}.1\n\udcff"
-    message = write_message(f"Task: t-1 {'long ' * 99}", forged, "t-2", hostile.change_id, 1)
+    message = write_message(default_message(f"Task: t-1 {'long ' * 99}", forged), "t-2", hostile.change_id, 1)
     await shop.submit(honest, replace(hostile, message=message))
     await shop.merge("t-2")
     assert await shop.unmerged() == ["t-1"]

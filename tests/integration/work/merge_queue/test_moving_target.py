@@ -203,7 +203,7 @@ async def test_a_task_repairs_a_red_target(shop: Shop) -> None:
 async def test_a_trailer_with_a_revision_that_never_existed(shop: Shop) -> None:
     """Such a trailer on the target does not make a change count as merged."""
     await shop.land_each("x")
-    commit_files(shop.path, {"c": "c"}, f"mine\n\nTask-Change: {(await shop.change('t-1')).id}.77")
+    commit_files(shop.path, {"c": "c"}, f"mine\n\nTask: t-1 ({(await shop.change('t-1')).id}.77)")
     await shop.merge()
     assert shop.log("main") == ["mine", "t-1"]
     assert await shop.states("t-1") == ("merged", "completed")

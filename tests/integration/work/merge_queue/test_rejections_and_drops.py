@@ -6,7 +6,6 @@ import pytest
 from tests.integration.work.merge_queue.landing_shop import Shop, edited
 
 from claudebench.errors import Conflict
-from claudebench.work.merge_queue.history import mark_follow_up
 from claudebench.work.model import FOLLOW_UP_HEADING, LANDED
 from claudebench.work.review.items import split_diff
 
@@ -153,8 +152,3 @@ async def test_unaccepted_work_on_the_target(shop: Shop) -> None:
     page = await shop.client.call("event.list", types=["change.merged"])
     assert [event["payload"]["unaccepted"] for event in page["events"]] == [True, True]
     assert await shop.states("t-1") == ("rejected", "pending")
-
-
-def test_a_long_subject_makes_room_for_the_mark() -> None:
-    """A follow-up's subject has at most 72 characters, and the rest of its message stays."""
-    assert mark_follow_up(f"{'x' * 72}\n\nBody") == f"{'x' * 57}... (follow-up)\n\nBody"

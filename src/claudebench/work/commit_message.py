@@ -1,0 +1,177 @@
+"""Turns an agent's summary into a commit message in the project's style.
+
+The agent writes the message. Its subject and trailers are kept, and its body is wrapped. One trailer is added, which
+names the task, its change and the revision:
+
+    Task: t-3 (9f2c41d07be3.2)
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from typing import NamedTuple
+
+from claudebench.work.change import CHANGE_ID_LENGTH
+from claudebench.work.model import SUMMARY_BYTES_MAX, fit
+
+LINE_LENGTH = 72
+FULL_LINE_LENGTH = 60  # a shorter line was broken on purpose, so the next one is not joined to it
+SUBJECT_LENGTH_MAX = 120  # a longer first line is prose
+FOLLOW_UP = " (follow-up)"
+REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"
+TASK_TRAILER = re.compile(rf"(?P<task>t-[0-9]{{1,18}}) \({REVISION}\)")
+"""The value of our `Task` trailer."""
+OUR_KEY = re.compile(r"\b(Task-(?:Change|Created|Mark|Reverts|Settled)|Task(?=:\s+t-\d)):")
+"""The key of one of our trailers, in this or an earlier format."""
+TRAILER = re.compile(r"([A-Za-z][\w-]*|BREAKING CHANGE): \S")
+PROSE_TRAILER = re.compile(r"(BREAKING[ -]CHANGE|(?!Fixes)[A-Za-z]+): ")  # tools read `Signed-off-by` from one line
+LIST_MARKER = re.compile(r" *([-*+]|\d+[.)]) +")
+CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+CONVENTIONAL_SUBJECT = re.compile(r"(feat|fix|docs|style|refactor|perf|test|build|ci|chore|revert)(\(.+\))?!?: \S")
+CHAT = re.compile(
+    r"(I|I['\u2019]\w+|Here|Done|Perfect|Great|Sure|OK|Okay|All (\d+ )?(tests|checks|done)|Summary|The task)\b(?![/-])"
+    r"|#+ |[-*>|] |```|.*[:!?]$"
+)
+"""A first line that addresses the user, or begins a Markdown report."""
+MESSAGE_HEADING = re.compile(r"(?im)^(?:[#* ]*commit message[*]*|.{0,200}\bcommit message[*]*:[*]*) *\n")
+FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
+
+
+class CommitStyle(NamedTuple):
+    """How a project's maintainers write commit messages.
+
+    Args:
+        subjects: the target's recent subjects, newest first.
+        sign_off: the user's `Signed-off-by` line, if most recent commits have such a line.
+    """
+
+    subjects: tuple[str, ...] = ()
+    sign_off: str = ""
+
+    @property
+    def has_full_stops(self) -> bool:
+        """Whether subjects commonly end with a full stop."""
+        return sum(subject.endswith(".") for subject in self.subjects) > len(self.subjects) / 4
+
+
+def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> str:
+    """Return the commit message in a summary, or '' if the summary has no subject line.
+
+    `is_log` means that the summary is a plain program's output. A single line such as `3 files changed` is then no
+    subject.
+    """
+    message = MESSAGE_HEADING.split(_without_controls(summary), maxsplit=1)[-1].strip()
+    if fenced := FENCED_MESSAGE.match(message):
+        message = fenced[1].strip()
+    subject, _, body = message.partition("\n")
+    subject = re.sub(r"^(\*\*|`)([^*`]+)\1$", r"\2", subject.strip())
+    if len(subject) > SUBJECT_LENGTH_MAX:
+        return ""
+    if not CONVENTIONAL_SUBJECT.match(subject):
+        stands_alone = body.startswith("\n") if body else not is_log
+        is_sentence = subject.endswith(".") and not style.has_full_stops
+        if not stands_alone or is_sentence or " " not in subject or CHAT.match(subject):
+            return ""
+    return "\n\n".join([subject, body.lstrip("\n")]).strip()
+
+
+def default_message(task_text: str, summary: str) -> str:
+    """Return a message for a summary without a subject. The task's first line becomes the subject."""
+    return f"{_subject_for(task_text)}\n\n{summary.strip()}".strip()
+
+
+def write_message(message: str, task_id: str, change_id: str, revision: int) -> str:
+    """Return a revision's final message, with a wrapped body and our trailer."""
+    text = OUR_KEY.sub(r"\1 -", _without_controls(message))
+    text = re.sub(r"(?m)^---+$", "", text)  # git takes this line for the end of the message
+    subject, _, body = re.sub(r"\n{3,}", "\n\n", text).strip().partition("\n")
+    prose, trailers = _split_trailers(body.strip("\n"))
+    trailers = [_wrap(line, indent="  ") if PROSE_TRAILER.match(line) else line for line in trailers]
+    trailers.append(f"Task: {task_id} ({change_id}.{revision})")
+    paragraphs = [subject or task_id, _wrap_prose(prose), "\n".join(trailers)]
+    return "\n\n".join(filter(None, paragraphs))
+
+
+def mark_follow_up(message: str) -> str:
+    """Return a message whose subject shows that the change has an earlier commit."""
+    subject, _, rest = message.partition("\n")
+    return f"{subject.removesuffix(FOLLOW_UP)}{FOLLOW_UP}\n{rest}"
+
+
+def without_task_trailer(message: str) -> str:
+    """Return a commit's message without the lines that the merge queue has added."""
+    return "\n".join(line for line in message.split("\n") if not OUR_KEY.match(line)).strip()
+
+
+def read_summary(message: str, title: str) -> str:
+    """Return a commit's message for review. The subject is left out if it only repeats the change's title."""
+    summary = without_task_trailer(message)
+    subject, _, body = summary.partition("\n")
+    if subject.removesuffix(FOLLOW_UP) in {title, _subject_for(title)}:
+        summary = body.strip()
+    return fit(summary, SUMMARY_BYTES_MAX)
+
+
+def _without_controls(text: str) -> str:
+    """Return a bounded text without control characters and trailing spaces."""
+    lines = CONTROL_CHARACTER.sub("", fit(text, SUMMARY_BYTES_MAX)).split("\n")
+    return "\n".join(line.rstrip() for line in lines)
+
+
+def _subject_for(task_text: str) -> str:
+    line = " ".join(_without_controls(task_text).strip().partition("\n")[0].split())
+    return line if len(line) <= LINE_LENGTH else f"{textwrap.wrap(line, LINE_LENGTH - 3)[0]}..."
+
+
+def _split_trailers(body: str) -> tuple[str, list[str]]:
+    """Return a body's prose, and the lines of its last paragraph if that is a trailer block."""
+    prose, _, last_paragraph = body.rpartition("\n\n")
+    lines = last_paragraph.split("\n")
+    has_only_trailers = TRAILER.match(lines[0]) and all(TRAILER.match(line) or line.startswith(" ") for line in lines)
+    if has_only_trailers:
+        return prose, lines
+    # Git reads trailers only from the last paragraph. A sign-off directly below prose must move there.
+    lines = body.split("\n")
+    trailers: list[str] = []
+    while lines and TRAILER.match(lines[-1]) and not PROSE_TRAILER.match(lines[-1]):
+        trailers.insert(0, lines.pop())
+    return "\n".join(lines), trailers
+
+
+def _wrap_prose(prose: str) -> str:
+    """Wrap the paragraphs and list items that have a long line. Code, quotes and tables stay as they are."""
+    blocks: list[str] = []
+    pending: list[str] = []  # the lines of the current paragraph or list item
+    is_in_fence = False
+    for line in [*prose.split("\n"), ""]:
+        is_fence = line.lstrip().startswith("```")
+        is_in_fence ^= is_fence
+        is_verbatim = is_in_fence or is_fence or not line or line.startswith(("    ", "\t", ">", "|"))
+        starts_block = is_verbatim or LIST_MARKER.match(line) or TRAILER.match(line)
+        if pending and (starts_block or len(pending[-1]) < FULL_LINE_LENGTH):
+            blocks.append(_wrap_block(pending))
+            pending = []
+        if is_verbatim:
+            blocks.append(line)
+        else:
+            pending.append(line)
+    return "\n".join(blocks).strip("\n")
+
+
+def _wrap_block(lines: list[str]) -> str:
+    if all(len(line) <= LINE_LENGTH for line in lines):
+        return "\n".join(lines)
+    marker = LIST_MARKER.match(lines[0])
+    text = " ".join([lines[0], *(line.strip() for line in lines[1:])])
+    return _wrap(text, indent=" " * marker.end() if marker else "")
+
+
+def _wrap(text: str, indent: str) -> str:
+    """Wrap a line without breaking a word or a URL."""
+    # `#12` must not start a line, because `git commit --amend` would delete that line as a comment.
+    glued = text.replace(" #", "\0#")
+    wrapped = textwrap.fill(
+        glued, LINE_LENGTH, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )
+    return wrapped.replace("\0", " ")
