@@ -24,7 +24,7 @@ from tests.integration.repositories import git
 from claudebench.machine.project import Project
 from claudebench.testing.conditions import eventually
 from claudebench.work.change import ChangeRecord, ChangeState
-from claudebench.work.commit_message import mark_follow_up
+from claudebench.work.commit_message import mark_follow_up, write_message
 from claudebench.work.merge_queue.batches import BatchLander, LandingVerdict, RevisionSubmission
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import queue_up

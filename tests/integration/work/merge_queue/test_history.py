@@ -51,7 +51,7 @@ async def test_message(graph: CommitGraph) -> None:
     [
         "",
         f"{MESSAGE}\n\nMore.",
-        f"{MESSAGE}\nTask: t-2",
+        f"{MESSAGE}\nTask: t-2 ({ID}.3)",
         MESSAGE + "9" * 5000,
         MESSAGE.replace("t-1", "../x"),
         MESSAGE.replace(".2", ".0"),
@@ -59,7 +59,7 @@ async def test_message(graph: CommitGraph) -> None:
     ],
 )
 async def test_commit_without_task(graph: CommitGraph, message: str) -> None:
-    """A commit without one valid pair of trailers has no task, and keeps its id in a replay."""
+    """A commit without exactly one valid trailer has no task, and keeps its id in a replay."""
     (commit,) = await read_commits(graph.git, [graph.commit(graph.root, {}, message)])
     assert (commit.task_id, commit.revision) == ("", 1)
     assert (await graph.replay(commit, graph.root)).change_id == commit.change_id
