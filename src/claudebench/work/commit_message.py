@@ -61,7 +61,7 @@ def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> s
     `is_log` means that the summary is a plain program's output. A single line such as `3 files changed` is then no
     subject.
     """
-    message = MESSAGE_HEADING.split(_without_controls(summary), maxsplit=1)[-1].strip()
+    message = MESSAGE_HEADING.split(_sanitise(summary), maxsplit=1)[-1].strip()
     if fenced := FENCED_MESSAGE.match(message):
         message = fenced[1].strip()
     subject, _, body = message.partition("\n")
@@ -83,8 +83,7 @@ def default_message(task_text: str, summary: str) -> str:
 
 def write_message(message: str, task_id: str, change_id: str, revision: int) -> str:
     """Return a revision's final message, with a wrapped body and our trailer."""
-    text = OUR_KEY.sub(r"\1 -", _without_controls(message))
-    text = re.sub(r"(?m)^---+$", "", text)  # git takes this line for the end of the message
+    text = re.sub(r"(?m)^---+$", "", _sanitise(message))  # git takes this line for the end of the message
     subject, _, body = re.sub(r"\n{3,}", "\n\n", text).strip().partition("\n")
     prose, trailers = _split_trailers(body.strip("\n"))
     trailers = [_wrap(line, indent="  ") if PROSE_TRAILER.match(line) else line for line in trailers]
@@ -113,14 +112,14 @@ def read_summary(message: str, title: str) -> str:
     return fit(summary, SUMMARY_BYTES_MAX)
 
 
-def _without_controls(text: str) -> str:
-    """Return a bounded text without control characters and trailing spaces."""
+def _sanitise(text: str) -> str:
+    """Return a bounded text without control characters, trailing spaces, or anything that looks like our trailer."""
     lines = CONTROL_CHARACTER.sub("", fit(text, SUMMARY_BYTES_MAX)).split("\n")
-    return "\n".join(line.rstrip() for line in lines)
+    return OUR_KEY.sub(r"\1 -", "\n".join(line.rstrip() for line in lines))
 
 
 def _subject_for(task_text: str) -> str:
-    line = " ".join(_without_controls(task_text).strip().partition("\n")[0].split())
+    line = " ".join(_sanitise(task_text).strip().partition("\n")[0].split())
     return line if len(line) <= LINE_LENGTH else f"{textwrap.wrap(line, LINE_LENGTH - 3)[0]}..."
 
 

@@ -55,8 +55,8 @@ class FinishTaskRequest(AgentRequest):
         Meta(
             min_length=1,
             max_length=COMMENT_MAX,
-            description="What you did, in one to three sentences. If you give the task back: why, what is left, and "
-            "where your changes are. Or the question",
+            description="What you did, briefly or as a commit message. If you give the task back: why, what is left, "
+            "and where your changes are. Or the question",
         ),
     ]
     id: Annotated[TaskId | None, Meta(description="Needed only if you work on several tasks")] = None

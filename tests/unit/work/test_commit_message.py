@@ -1,0 +1,59 @@
+"""How a summary becomes a commit message."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from claudebench.work.commit_message import CommitStyle, find_message, mark_follow_up, write_message
+from claudebench.work.merge_queue.history import QUOTED_REVISION
+
+ID = "0123456789ab"
+OURS = f"Task: t-1 ({ID}.2)"
+MESSAGE = "Add the tax\n\nIt is 20 percent."
+
+
+def write(message: str) -> str:
+    """Return the final message of one revision."""
+    return write_message(message, "t-1", ID, 2)
+
+
+@pytest.mark.parametrize("form", ["{}", "```text\n{}\n```", "Done. Here is the commit message:\n\n```\n{}\n```\nBye"])
+def test_the_message_is_found(form: str) -> None:
+    """A code fence and an introduction are not part of the message."""
+    assert find_message(form.format(MESSAGE), CommitStyle()) == MESSAGE
+
+
+def test_chat_and_logs_are_no_subjects() -> None:
+    """A reply to the user or a program's output does not become a subject, unless it has the project's style."""
+    for summary in ("", "done", "I've added it\n\nMore", "## What changed\n\nIt", "Fixed #1 -- Added it.", "a b\nc d"):
+        assert not find_message(summary, CommitStyle())
+    assert not find_message("3 files changed", CommitStyle(), is_log=True)
+    assert find_message("feat(tax): add it", CommitStyle(), is_log=True)
+    assert find_message("Fixed #1 -- Added it.", CommitStyle(("Refs #2 -- Removed it.",)))
+
+
+def test_subject_and_trailers_are_kept() -> None:
+    """A long subject stays whole, and our trailer joins the agent's trailers."""
+    trailers = f"Task: 1234\nSigned-off-by: {'Name ' * 20}<a@example.com>"
+    message = f"{'word ' * 18}end\n\nBody.\n\n{trailers}"
+    assert write(message) == f"{message}\n{OURS}"
+    assert write("Add it\n\nBody.\nAcked-by: A") == f"Add it\n\nBody.\n\nAcked-by: A\n{OURS}"
+    assert mark_follow_up(mark_follow_up(MESSAGE)) == "Add the tax (follow-up)\n\nIt is 20 percent."
+
+
+def test_the_body_is_wrapped() -> None:
+    """Prose and list items are wrapped at 72 columns. Code and URLs are not, and no line becomes a comment."""
+    words = "word " * 13
+    verbatim = f"    {words * 2}code\n\nhttps://example.com/{'a-' * 50}"
+    body = f"{words}see #1234 now\nand then\n- {words}one two\n- three\n\n{verbatim}"
+    wrapped = f"{words.strip()}\nsee #1234 now and then\n- {words}one\n  two\n- three\n\n{verbatim}"
+    assert write(f"Add it\n\n{body}") == f"Add it\n\n{wrapped}\n\n{OURS}"
+
+
+@given(st.lists(st.sampled_from(["Task:", "Task-Change:", "t-9", f"({ID}.9)", f"{ID}.9", " ", "\n", "\a", "x" * 70])))
+def test_no_trailer_can_be_forged(parts: list[str]) -> None:
+    """Only our trailer names a revision, however the agent's text is wrapped."""
+    message = write("".join(parts) + f"\n\n{'x' * 70} Task:\nt-9 ({ID}.9)")
+    assert QUOTED_REVISION.findall(message) == [(ID, "2")]
