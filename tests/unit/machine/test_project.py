@@ -13,7 +13,8 @@ from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.machine import project
-from claudebench.machine.project import Project, load, projects_file, propose, remember
+from claudebench.machine.project import Project, load, projects_file, remember
+from claudebench.work.project.detection import propose
 
 PACKAGE = '[project]\nname = "shop"\n'
 EXTRA = f'{PACKAGE}[project.optional-dependencies]\ntest = ["pytest"]'

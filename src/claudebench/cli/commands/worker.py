@@ -21,6 +21,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.machine import project
 from claudebench.work.programs.program import Unguarded
+from claudebench.work.project import detection
 from claudebench.work.run import WorkerPlan, choose_project, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -228,7 +229,7 @@ def _project_settings(checkout: Checkout, options: WorkerOptions) -> project.Pro
 
 def _propose_commands(checkout: Checkout, options: WorkerOptions) -> tuple[str, str]:
     """Return the setup and the check that the repository's files suggest. On a terminal, the user can enter others."""
-    proposal = project.propose(checkout.top)
+    proposal = detection.propose(checkout.top)
     setup = proposal.setup if options.setup is None else options.setup
     check = proposal.check
     text = "No tests were found."

@@ -23,6 +23,7 @@ from claudebench.domains.sessions.check_lines import is_check
 from claudebench.errors import Conflict, SettingsError
 from claudebench.machine import project
 from claudebench.machine.repository import find_repository
+from claudebench.work.project import detection
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -124,7 +125,7 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
     with suppress(SettingsError):
         repository = find_repository(top)
         main = Path(repository.path if repository else top)
-        check = (project.load(main) or project.propose(main)).check
+        check = (project.load(main) or detection.propose(main)).check
     if not check:
         return result, ""
     check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, top))
