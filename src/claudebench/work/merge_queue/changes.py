@@ -14,6 +14,7 @@ from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, FOLLOW_UP_HE
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from claudebench.machine.project import Project
     from claudebench.work.git import Git
 
 READ_BYTES_MAX = 2_000_000  # how much of a patch is searched for warnings
@@ -52,7 +53,7 @@ SKIP = re.compile(
 
 
 async def describe_change(
-    git: Git, ranges: Sequence[tuple[str, str]], diff_bytes_max: int = DIFF_BYTES_MAX
+    git: Git, project: Project, ranges: Sequence[tuple[str, str]], diff_bytes_max: int = DIFF_BYTES_MAX
 ) -> CodeChange:
     """Return the differences between pairs of commits or trees, one after the other, with a truncated diff."""
     git = replace(git, options=(*git.options, "-c", "core.bigFileThreshold=2m"))  # a larger file counts as binary

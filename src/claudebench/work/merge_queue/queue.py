@@ -242,7 +242,7 @@ class MergeQueue:
     async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
         """Return a change's files, diff and summary, as its commits have them."""
         ranges = [(commit.parent, commit.id) for commit in change.commits]
-        details = await describe_change(self.git, ranges, diff_bytes_max)
+        details = await describe_change(self.git, self.project, ranges, diff_bytes_max)
         details.summary = read_summary(change.commits[-1].message, change.record.title or change.commits[0].subject)
         return details
 

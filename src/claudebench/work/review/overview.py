@@ -161,7 +161,7 @@ async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
         commit = await queue.git.resolve(f"refs/heads/{item.branch}")
         # The landing branch may have been rebuilt since the work began.
         base = await queue.git.run("merge-base", "--fork-point", LOCAL_LANDED_REF, commit)
-        _replace_content(item, await describe_change(queue.git, [(base, commit)], FULL_DIFF_BYTES_MAX))
+        _replace_content(item, await describe_change(queue.git, queue.project, [(base, commit)], FULL_DIFF_BYTES_MAX))
 
 
 def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:

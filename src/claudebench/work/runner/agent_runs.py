@@ -48,7 +48,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         await attempt.programs.require_success(attempt.job, program, ending)
     except (AskUser, FailTask):
         # Store the unfinished change, so that review can show it.
-        details = await describe_change(attempt.queue.git, [await worktree.snapshot()])
+        details = await describe_change(attempt.queue.git, attempt.queue.project, [await worktree.snapshot()])
         details.summary = summary
         details.agent = program.name
         await attempt.update_change(ChangeState.WORKING, details=details)

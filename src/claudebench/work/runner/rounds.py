@@ -275,7 +275,7 @@ class TaskRounds:
         self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot
     ) -> None:
         """Store a revision that has come back, so that review can show it."""
-        details = await describe_change(self._queue.git, [snapshot])
+        details = await describe_change(self._queue.git, self._queue.project, [snapshot])
         details.check = verdict.check
         details.summary = self._state.summary
         details.agent = self._state.agent

@@ -10,6 +10,7 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository
 from tests.integration.work.merge_queue.landing_shop import LINES
 
+from claudebench.machine.project import Project
 from claudebench.work.git import Git
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.queue import OPTIONS
@@ -32,7 +33,7 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def describe(repository: Path, files: Mapping[str, tuple[str | None, str | None]]) -> CodeChange:
     base = commit_files(repository, {name: old for name, (old, _) in files.items() if old is not None})
     commit = commit_files(repository, {name: new for name, (_, new) in files.items()})
-    return await describe_change(Git(repository, OPTIONS), [(base, commit)])
+    return await describe_change(Git(repository, OPTIONS), Project(target="main"), [(base, commit)])
 
 
 async def test_warnings(repository: Path) -> None:
