@@ -32,7 +32,7 @@ class ChangeState(StrEnum):
     QUEUED = "queued"  # the revision waits for its check
     CHECKING = "checking"
     CONFLICT = "conflict"  # the revision does not apply to the series
-    CHECK_FAILED = "check_failed"  # the check failed with the revision, or the remote refused it
+    CHECK_FAILED = "check_failed"  # the check or a hook failed with the revision, or the remote refused it
     LANDED = "landed"  # it is in the series, and waits for review
     REJECTED = "rejected"  # the user wants another revision
     EVICTED = "evicted"  # it no longer applied or passed, so its task was reopened

@@ -92,6 +92,15 @@ def write_message(message: str, task_id: str, change_id: str, revision: int) -> 
     return "\n\n".join(filter(None, paragraphs))
 
 
+def keep_task_trailer(edited: str, *, original: str) -> str:
+    """Return a hook's version of a final message, with the original's `Task` trailer in its trailer block."""
+    if edited in {"", original}:
+        return original
+    trailer = TASK_TRAILER.fullmatch(original.rpartition("\nTask: ")[2])
+    assert trailer
+    return write_message(without_task_trailer(edited), trailer["task"], trailer["change"], int(trailer["revision"]))
+
+
 def mark_follow_up(message: str) -> str:
     """Return a message whose subject shows that the change has an earlier commit."""
     subject, _, rest = message.partition("\n")

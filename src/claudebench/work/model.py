@@ -37,6 +37,7 @@ class TaskStage(StrEnum):
     WORKING = "working"
     WAITING_FOR_REPAIR = "waits for another repair"
     REPAIRING = "repairing"
+    RUNNING_HOOKS = "running hooks"
     QUEUED = "waits for its check"
     CHECKING = "checking"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.model import LANDED
@@ -138,6 +139,23 @@ def describe_failure(check: CheckResult, *, was_overtaken: bool = False) -> Feed
         "Find the cause and repair it. The end of the output:"
     )
     return {"kind": "check failed", "text": text, "files": [], "output": check.output}
+
+
+def describe_hook_failure(hook: CheckResult, refused_message: str) -> Feedback:
+    """Return the feedback about a commit hook. `refused_message` is '' if the hook has refused the files."""
+    text = f"Your change has not landed yet. The project's {hook.command} refuses "
+    if refused_message:
+        text += (
+            f"this commit message:\n\n{textwrap.indent(refused_message, '    ')}\n\n"
+            "Change no file. Only write a new message as your summary, without the `Task` trailer, which is added "
+            "for you. The end of the hook's output:"
+        )
+    else:
+        text += (
+            "it. Repair what the hook reports. Do not edit the hook or its configuration for that: it runs as it was "
+            "before your change. The end of its output:"
+        )
+    return {"kind": "hook failed", "text": text, "files": [], "output": hook.output}
 
 
 def describe_refusal(push: CheckResult) -> Feedback:

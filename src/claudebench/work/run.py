@@ -264,6 +264,7 @@ async def _start_merge_queue(
     else:
         checked_branch = LANDED if series.commits else queue.project.target
         reporter.announce("ready", _describe_start(series.check, checked_branch, plan.agent_names))
+    await runner.hooks.announce_start(worktrees.check_path)
     try:
         async with runner.lander.running():
             yield loop

@@ -35,7 +35,7 @@ EXCERPT_CHARACTERS_MAX = 300
 TITLE_WIDTH_MAX = 40
 AGENT_WIDTH_MAX = 16
 EVENT_LINES = 3  # of the terminal are left to the latest events
-ACTIVE_STAGES = (TaskStage.PREPARING, TaskStage.WORKING, TaskStage.REPAIRING)
+ACTIVE_STAGES = (TaskStage.PREPARING, TaskStage.WORKING, TaskStage.REPAIRING, TaskStage.RUNNING_HOOKS)
 WAITING_STAGES = (TaskStage.QUEUED, TaskStage.WAITING_FOR_REPAIR, TaskStage.WAITING_FOR_AGENT)
 HOW_TO_ANSWER = "answer with: claudebench approval watch, or: claudebench approval allow|deny {id}"
 

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from claudebench.work.model import TaskStage
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.slots import AgentSlots
+    from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
     from claudebench.worker.job import Job
 
 
@@ -29,6 +30,9 @@ class TaskReporter(Protocol):
     def report(self, job: Job, event: str, text: str) -> None:
         """Report an event of a task, such as a conflict."""
 
+    def announce(self, event: str, text: str) -> None:
+        """Report an event that belongs to no task."""
+
 
 @dataclass(slots=True, kw_only=True)
 class CodingAttempt:
@@ -39,6 +43,7 @@ class CodingAttempt:
     programs: ProgramRunner
     queue: MergeQueue
     lander: BatchLander
+    hooks: CommitHooks
     slots: AgentSlots
     reporter: TaskReporter
 

@@ -3,7 +3,7 @@
 The worktree's `RoundState` is saved after each step, so that a crash loses no finished work. Its phases are:
 
     WRITE  -> SUBMIT   the agent has finished, or an evicted change was restored
-    SUBMIT -> REPAIR   a conflict, a failed check or a refused push
+    SUBMIT -> REPAIR   a conflict, a failed hook or check, or a refused push
     REPAIR -> SUBMIT   the agent has finished
     any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
 """
@@ -24,12 +24,14 @@ from claudebench.work.commit_message import (
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
-from claudebench.work.programs.runner import TaskInterrupted
-from claudebench.work.prompts import describe_conflict, describe_failure, describe_refusal
+from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
+from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
+from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 from claudebench.worker.job import AskUser, FailTask
 
 if TYPE_CHECKING:
@@ -196,7 +198,30 @@ class TaskRounds:
             feedback = describe_conflict(unresolved, has_markers_left=True)
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None
-        return self._create_revision(snapshot)
+        return await self._run_hooks(self._create_revision(snapshot))
+
+    async def _run_hooks(self, revision: Revision) -> Revision | None:
+        """Return a revision with the edits of the project's commit hooks, or None if it has gone back to the agent."""
+        attempt = self._attempt
+        snapshot = revision.snapshot
+        hooks = await attempt.hooks.find(self._worktree.path)
+        if not hooks or snapshot.commit == snapshot.base:
+            return revision
+        attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
+        output = ProgramOutput(self._job, attempt.programs.on_line)
+        try:
+            async with attempt.slots.hook_semaphore:
+                accepted = await attempt.hooks.run(hooks, self._worktree.files, revision, output.add)
+        except CommitHookBroken as error:
+            raise MergeQueuePaused(str(error), error.result) from None
+        except CommitRefused as refusal:
+            verdict = LandingVerdict("check failed", refusal.result)
+            await self._record_return(ChangeState.CHECK_FAILED, str(refusal), verdict, snapshot)
+            await self._fail_round(describe_hook_failure(refusal.result, refusal.message), str(refusal))
+            return None
+        if accepted.fixed_paths:
+            attempt.reporter.report(self._job, "hook fixed", list_names(accepted.fixed_paths))
+        return accepted.revision
 
     def _create_revision(self, snapshot: Snapshot) -> Revision:
         change = self._attempt.change

@@ -21,6 +21,7 @@ from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.worktrees.check import SetupFailed
+from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
 from claudebench.worker.job import AskUser, FailTask, Paused, SplitTask
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ class MergeQueueRunner:
         self.programs = programs
         self.queue = queue
         self.lander = BatchLander(queue, agents)
+        self.hooks = CommitHooks(worktrees.checkout, worktrees.project, reporter.announce)
         self.slots = AgentSlots(agents)
         self._worktrees = worktrees
         self._reporter = reporter
@@ -133,6 +135,7 @@ class MergeQueueRunner:
             programs=self.programs,
             queue=self.queue,
             lander=self.lander,
+            hooks=self.hooks,
             slots=self.slots,
             reporter=self._reporter,
         )

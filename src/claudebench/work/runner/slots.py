@@ -17,6 +17,8 @@ class AgentSlots:
 
     def __init__(self, agents: int) -> None:
         self.semaphore = asyncio.Semaphore(agents)
+        # Hooks have slots of their own, so that a finished change does not wait for another task's agent.
+        self.hook_semaphore = asyncio.Semaphore(agents)
         # A single agent keeps its slot, so that each task starts from the one before and cannot conflict with it.
         self.tasks_max = 2 * agents if agents > 1 else 1
         self.loop: TaskLoop | None = None  # set once it exists

@@ -28,6 +28,7 @@ from claudebench.work.git import Git
 from claudebench.work.model import RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
+from claudebench.work.worktrees.private_settings import private_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -304,10 +305,11 @@ class WorktreeDirectory:
         await asyncio.to_thread(self._copy_from_checkout, included)
         result = None
         if project.setup:
-            result = await run_shell(project.setup, self.environment, project.timeout_s, self.lock, on_output)
+            with private_settings(self.git_dir, self.checkout.common_dir):
+                result = await run_shell(project.setup, self.environment, project.timeout_s, self.lock, on_output)
             self.attach()
         names = await self.list_uncommitted() if result or included else []
-        setup_files = await asyncio.to_thread(self._stamp_files, names, set(task_files))
+        setup_files = await asyncio.to_thread(self.stamp_files, names, set(task_files))
         if result and result.state == "failed":
             self.save(task_files=None, setup_files=setup_files)
             raise SetupFailed(project.setup, result.output, timed_out=result.timed_out)
@@ -329,7 +331,7 @@ class WorktreeDirectory:
                 erase(copy)
                 shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
 
-    def _stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
+    def stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
         """Return the stamp and digest of each path at or below `names`, except bytecode and `excluded`."""
         stamps = {}
         for name in names:

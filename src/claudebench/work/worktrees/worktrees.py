@@ -35,6 +35,7 @@ from claudebench.work.worktrees.directory import (
     read_record,
     read_small,
 )
+from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
@@ -80,6 +81,11 @@ class Worktree:
         self.is_new = not files.record.base
         self.state = files.record.state
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
+
+    @property
+    def files(self) -> WorktreeDirectory:
+        """The worktree's files and git metadata."""
+        return self._files
 
     @property
     def base(self) -> str:
@@ -348,6 +354,7 @@ class Worktree:
             await files.move_to(commit)
         elif files.record.moving_to:
             await files.move_to(files.record.moving_to)
+        await restore_checkpoint(files)  # the worker may have been killed while a hook ran
         files.attach()
 
     async def _find_original_head(self) -> str:
@@ -449,6 +456,7 @@ class Worktrees:
         self.project = project
         self._prefix = prefix
         self._worktrees_dir = checkout.main.with_name(f"{checkout.main.name}.worktrees")
+        self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
 
     @asynccontextmanager
@@ -483,7 +491,7 @@ class Worktrees:
             return CheckResult("unchecked")
         async with self._lock("check", branch="", created_at="") as files:
             if not files:
-                raise GitError(f"{self._worktrees_dir / 'check'} is needed for the check; move it away")
+                raise GitError(f"{self.check_path} is needed for the check; move it away")
             included = await self.checkout.included_files()
             digest = await files.setup_digest(self.project.setup, commit, included)
             caches = BuildCaches(files)

@@ -1,0 +1,65 @@
+"""Undoes what hooks have done to a worktree, also after the worker was killed while they ran."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.work.worktrees.directory import erase
+
+if TYPE_CHECKING:
+    from claudebench.work.worktrees.directory import WorktreeDirectory
+
+# Both are kept in the worktree's folder below the user's `.git/worktrees`.
+CHECKPOINT = "before-hooks.json"
+SAVED_DOT_GIT = "before-hooks.git"
+
+
+class WorktreeCheckpoint(NamedTuple):
+    """A worktree before its hooks ran: its commit, its other paths, and the setup's unchanged output."""
+
+    commit: str
+    untracked: list[str]
+    setup_files: list[str]
+
+
+async def save_checkpoint(files: WorktreeDirectory, commit: str) -> None:
+    """Record the state of a worktree whose work is saved in `commit`, and replace `.git` with an empty directory."""
+    setup_files = await asyncio.to_thread(lambda: list(filter(files.is_from_setup, files.record.setup_files)))
+    checkpoint = WorktreeCheckpoint(commit, await _list_untracked(files), setup_files)
+    temporary = files.git_dir / f"{CHECKPOINT}.new"
+    temporary.write_text(json.dumps(checkpoint))
+    temporary.replace(files.git_dir / CHECKPOINT)
+    shutil.move(files.path / ".git", files.git_dir / SAVED_DOT_GIT)
+    (files.path / ".git").mkdir()
+
+
+async def restore_checkpoint(files: WorktreeDirectory) -> None:
+    """Return the worktree to its checkpoint, if it has one. Each step can be repeated after a kill."""
+    file = files.git_dir / CHECKPOINT
+    if not file.exists():
+        return
+    checkpoint = WorktreeCheckpoint(*json.loads(file.read_text()))
+    if (files.git_dir / SAVED_DOT_GIT).exists():
+        erase(files.path / ".git")
+        shutil.move(files.git_dir / SAVED_DOT_GIT, files.path / ".git")
+    await files.move_to(checkpoint.commit)
+    untracked = await _list_untracked(files)
+    await asyncio.to_thread(_clean_up, files, checkpoint, untracked)
+    file.unlink()
+
+
+def _clean_up(files: WorktreeDirectory, checkpoint: WorktreeCheckpoint, untracked: list[str]) -> None:
+    for path in set(untracked).difference(checkpoint.untracked):
+        erase(files.path / path)
+    # Output of the setup that a hook has rewritten must not count as the agent's work. The next setup repairs it.
+    if rewritten := [path for path in checkpoint.setup_files if not files.is_from_setup(path)]:
+        files.save(setup="", setup_files=files.record.setup_files | files.stamp_files(rewritten, set()))
+
+
+async def _list_untracked(files: WorktreeDirectory) -> list[str]:
+    """Return all untracked and ignored paths, without the content of caches."""
+    names = [file.path for file in await files.list_files("--directory") if file.is_untracked]
+    return await asyncio.to_thread(lambda: [path for name in names for path in files.walk(name)])

@@ -1,0 +1,140 @@
+"""The commit hooks of a repository, as a worker uses them: it names them at its start, and runs them on revisions."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import TYPE_CHECKING, NamedTuple
+
+from claudebench.errors import join_names
+from claudebench.work.model import Revision, Snapshot
+from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
+from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
+from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
+from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from claudebench.machine.project import Project
+    from claudebench.work.worktrees.checkout import Checkout
+    from claudebench.work.worktrees.directory import WorktreeDirectory
+    from claudebench.work.worktrees.hooks.discovery import CommitHook
+
+TOOL_FOLDERS = (".venv/bin", "node_modules/.bin")
+USER_SETTINGS = r"^(core\.hookspath|user\.(name|email))$"
+VISIBLE_REFS = ("refs/heads", "refs/remotes", "refs/tags")
+
+
+class AcceptedRevision(NamedTuple):
+    """A revision as the hooks have left it, and the files that they have fixed."""
+
+    revision: Revision
+    fixed_paths: list[str]
+
+
+class CommitHooks:
+    """The hooks of the user's checkout. `announce` receives an event's name and text."""
+
+    def __init__(self, checkout: Checkout, project: Project, announce: Callable[[str, str], None]) -> None:
+        self._checkout = checkout
+        self._project = project
+        self._announce = announce
+        self._user_settings: dict[str, str] | None = None
+        self._announced: set[str] = set()
+
+    async def announce_start(self, check_worktree: Path) -> None:
+        """Name the hooks when a worker starts. If no setup has installed their tools yet, the first task does that."""
+        if not self._project.setup or check_worktree.is_dir():  # noqa: ASYNC240
+            await self.find(check_worktree)
+
+    async def find(self, worktree: Path) -> list[CommitHook]:
+        """Return the hooks that can run with a worktree's tools. Announce them, and the others, once."""
+        settings = await self._read_user_settings()
+        hooks = []
+        for hook in find_hooks(self._checkout, settings.get("core.hookspath", "")):
+            found = [shutil.which(program, path=self._search_path(worktree)) for program in hook.programs]
+            if not hook.programs or any(found):
+                hooks.append(hook)
+            else:
+                self._announce_once(
+                    f"the project's hooks do not run, because {hook.source} is missing · "
+                    f"install {hook.source}, or let the --setup install it"
+                )
+        if hooks:
+            self._announce_once(f"each change must pass {join_names([f'the {hook.title}' for hook in hooks])}")
+        return hooks
+
+    async def run(
+        self, hooks: list[CommitHook], files: WorktreeDirectory, revision: Revision, on_output: Callable[[bytes], None]
+    ) -> AcceptedRevision:
+        """Run hooks on a worktree's latest snapshot. The worktree gets their fixes only if all of them pass.
+
+        Raises:
+            CommitRefused: a hook refuses the change or its message.
+            CommitHookBroken: a hook fails for a reason that no agent can repair.
+        """
+        snapshot = revision.snapshot
+        repository = PrivateRepository(
+            files=files,
+            base=snapshot.base,
+            refs=await files.git.run("for-each-ref", "--format=%(objectname) %(refname)", *VISIBLE_REFS),
+            user_settings=await self._read_user_settings(),
+            search_path=self._search_path(files.path),
+            timeout_s=self._project.timeout_s,
+            on_output=on_output,
+        )
+        staged = StagedCommit(repository, snapshot)
+        await save_checkpoint(files, snapshot.commit)
+        try:
+            await staged.stage(hooks)
+            for hook in hooks:
+                if hook.name == PRE_COMMIT:
+                    await staged.run_pre_commit(hook)
+                else:
+                    revision = await _check_messages(staged, hook, revision, is_retry=files.record.state.failures > 0)
+            commit = await staged.commit_fixes()
+        except CommitHookBroken:
+            self._user_settings = None  # the user may change them to repair the hook
+            raise
+        finally:
+            await restore_checkpoint(files)
+        if commit != snapshot.commit:
+            await files.move_to(commit, head=commit)
+        return AcceptedRevision(revision._replace(snapshot=Snapshot(snapshot.base, commit)), sorted(staged.fixed_paths))
+
+    def _announce_once(self, text: str) -> None:
+        if text not in self._announced:
+            self._announced.add(text)
+            self._announce("hooks", text)
+
+    def _search_path(self, worktree: Path) -> str:
+        """Return a `PATH` that begins with the tools that the setup has installed in a worktree."""
+        roots = dict.fromkeys([worktree, worktree / self._project.directory])
+        folders = [str(root / folder) for root in roots for folder in TOOL_FOLDERS]
+        return os.pathsep.join([*folders, *os.get_exec_path(self._checkout.environment_for(worktree))])
+
+    async def _read_user_settings(self) -> dict[str, str]:
+        """Return the user's identity and `core.hookspath`. They are cached, so that a task costs no process."""
+        if self._user_settings is None:
+            options = ("-z", "--show-scope", "--get-regexp", USER_SETTINGS)
+            fields = (await self._checkout.git.run("config", *options)).split("\0")
+            self._user_settings = {}
+            for scope, setting in zip(fields[::2], fields[1::2], strict=False):
+                key, _, value = setting.partition("\n")
+                if scope != "command":  # the worker's own option, which switches hooks off
+                    self._user_settings[key] = value
+        return self._user_settings
+
+
+async def _check_messages(staged: StagedCommit, hook: CommitHook, revision: Revision, *, is_retry: bool) -> Revision:
+    """Return a revision whose messages have passed a `commit-msg` hook."""
+    message = await staged.run_commit_msg(hook, revision.message, is_retry=is_retry)
+    follow_up_message = revision.follow_up_message
+    if follow_up_message:
+        try:
+            follow_up_message = await staged.run_commit_msg(hook, follow_up_message)
+        except CommitRefused:  # our suffix can make the subject too long
+            follow_up_message = message
+    return revision._replace(message=message, follow_up_message=follow_up_message)

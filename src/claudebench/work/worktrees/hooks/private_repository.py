@@ -1,0 +1,169 @@
+"""A throwaway repository in a task's worktree, in which hooks see a commit that is about to be made.
+
+Its git directory takes the place of the worktree's `.git` file, so tools find it without any variable. It reads the
+user's objects and settings, and has copies of the refs and hooks. `git stash` or `git config` change only the copies.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from claudebench.work.worktrees.check import run_shell
+from claudebench.work.worktrees.directory import erase, read_small
+from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from claudebench.work.model import CheckResult
+    from claudebench.work.worktrees.directory import WorktreeDirectory
+    from claudebench.work.worktrees.hooks.discovery import CommitHook
+
+MESSAGE_FILE = ".git/COMMIT_EDITMSG"
+EXIT_CODE_FILE = ".git/hook-exit-code"
+SIGNAL_EXIT_CODES = range(129, 160)
+SHA256_LENGTH = 64
+
+
+class CommitHookRun(NamedTuple):
+    """One run of a hook. `message` is the commit message afterwards. A killed hook can leave half-written files."""
+
+    result: CheckResult
+    message: str
+    was_killed: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class PrivateRepository:
+    """Runs hooks in a worktree that has a checkpoint.
+
+    Args:
+        base: the commit that hooks see as HEAD.
+        refs: the user's refs, in the format of `packed-refs`.
+        user_settings: git's `user.*` and `core.hookspath` in the user's checkout.
+        search_path: the hooks' `PATH`.
+    """
+
+    files: WorktreeDirectory
+    base: str
+    refs: str
+    user_settings: Mapping[str, str]
+    search_path: str
+    timeout_s: float
+    on_output: Callable[[bytes], None]
+
+    async def check_out(self, tree: str) -> None:
+        """Write a tree to the files and the index. Hooks see its difference from `base` as staged."""
+        await self.files.git.run("read-tree", "--reset", "-u", tree)
+
+    async def run(self, hook: CommitHook, message: str = "") -> CommitHookRun:
+        """Run a hook with a new git directory, because the previous hook may have committed or stashed."""
+        files = self.files
+        self._create_git_directory()
+        self._copy_missing_scripts(hook)
+        command = ["/bin/sh", "-c", hook.command, hook.name]
+        if hook.name == COMMIT_MSG:
+            (files.path / MESSAGE_FILE).write_bytes(f"{message}\n".encode())
+            command.append(MESSAGE_FILE)
+        script = f"{shlex.join(command)}; code=$?; echo $code > {EXIT_CODE_FILE}; exit $code"
+        environment = {**files.environment, "PWD": str(files.path), "PATH": self.search_path, "GIT_EDITOR": ":"}
+        result = await run_shell(script, environment, self.timeout_s, files.lock, self.on_output)
+        exit_code = self._read(EXIT_CODE_FILE)
+        was_killed = result.timed_out or not exit_code.isdecimal() or int(exit_code) in SIGNAL_EXIT_CODES
+        return CommitHookRun(msgspec.structs.replace(result, command=hook.title), self._read(MESSAGE_FILE), was_killed)
+
+    def _read(self, name: str) -> str:
+        return (read_small(self.files.path / name) or b"").decode(errors="replace").strip()
+
+    def _create_git_directory(self) -> None:
+        files = self.files
+        git_dir = files.path / ".git"
+        common_dir = files.checkout.common_dir
+        erase(git_dir)
+        (git_dir / "info").mkdir(parents=True)
+        contents = {
+            "HEAD": f"ref: refs/heads/{files.branch}",
+            f"refs/heads/{files.branch}": self.base,
+            "packed-refs": self.refs,
+            "objects/info/alternates": str(common_dir / "objects"),
+            "config": self._format_config(),
+        }
+        for name, text in contents.items():
+            (git_dir / name).parent.mkdir(parents=True, exist_ok=True)
+            (git_dir / name).write_bytes(os.fsencode(f"{text}\n"))
+        for name in ("shallow", "info/exclude", "info/attributes", "refs/remotes/origin/HEAD"):
+            if (common_dir / name).is_file():
+                (git_dir / name).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(common_dir / name, git_dir / name)
+        for index in (files.git_dir / "index", *files.git_dir.glob("sharedindex.*")):
+            shutil.copy2(index, git_dir)  # with its time, from which git knows which entries it can trust
+        self._copy_hooks(common_dir / "hooks", git_dir / "hooks")
+
+    def _format_config(self) -> str:
+        """Return the text of `.git/config`. Later settings win, and git takes no format from an included file."""
+        checkout = self.files.checkout
+        settings = {
+            "lfs.storage": str(checkout.common_dir / "lfs"),
+            "include.path": str(checkout.common_dir / "config"),
+            **self.user_settings,  # they can come from an `includeIf` that matches only the user's directory
+            "core.repositoryformatversion": "1",
+            "core.bare": "false",
+            "core.sparseCheckout": "false",
+            "core.fsmonitor": "false",
+            "gc.auto": "0",
+        }
+        if len(self.base) == SHA256_LENGTH:
+            settings["extensions.objectformat"] = "sha256"
+        if "core.hookspath" in settings:  # lefthook reinstalls its hooks when it runs
+            settings["core.hookspath"] = ".git/hooks"
+        for option in checkout.filters[1::2]:  # each follows a `-c`
+            key, _, command = option.partition("=")
+            settings[key] = command
+        return "\n".join(_format_setting(key, value) for key, value in settings.items())
+
+    def _copy_hooks(self, source: Path, copy: Path) -> None:
+        """Copy a file or directory of `.git/hooks`. A link into the checkout becomes a link into the worktree."""
+        if source.is_symlink():
+            name = path_in_checkout(self.files.checkout, source)
+            copy.symlink_to(self.files.path / name if name else os.path.realpath(source))
+        elif source.is_dir():
+            copy.mkdir()
+            for child in source.iterdir():
+                self._copy_hooks(child, copy / child.name)
+        elif source.is_file() and source.suffix != ".sample":
+            shutil.copy(source, copy)
+
+    def _copy_missing_scripts(self, hook: CommitHook) -> None:
+        """Copy the hook's files that only the user's checkout has, such as `.husky/_` or `lefthook-local.yml`."""
+        top = self.files.checkout.top
+        sources = [file for file in top.iterdir() if MANAGER_FILES.search(file.name)]
+        for script in hook.scripts:
+            sources += [top / script, *(top / script).rglob("*")]
+        for source in filter(Path.is_file, sources):
+            name = str(source.relative_to(top))
+            copy = self.files.path / name
+            if not os.path.lexists(copy) and not self.files.is_behind_link(name):
+                with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
+                    copy.parent.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(source, copy)
+
+
+def _format_setting(key: str, value: str) -> str:
+    """Return a setting such as `filter.lfs.clean` in the syntax of git's configuration files."""
+    section, _, rest = key.partition(".")
+    subsection, _, name = rest.rpartition(".")
+    heading = f"{section} {_quote(subsection)}" if subsection else section
+    return f"[{heading}]\n\t{name} = {_quote(value)}"
+
+
+def _quote(text: str) -> str:
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'"{escaped}"'

@@ -1,0 +1,51 @@
+"""Keeps a setup from changing the user's `.git/config` and `.git/hooks`.
+
+All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. So during the setup,
+the worktree's `commondir` (see gitrepository-layout) is a directory with a copy of the settings, no hooks, and links
+to everything else.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+FOLDER = "private-settings"
+PRIVATE = frozenset({"config", "hooks", "info"})  # lefthook records in `info` which hooks it has installed
+CREATED_ON_DEMAND = frozenset({"packed-refs", "shallow"})  # git creates them through a dangling link
+HOOKS_PATH = re.compile(rb"(?im)^[ \t]*hookspath[ \t]*=.*$")
+
+
+@contextmanager
+def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
+    """Discard the changes that programs in a worktree make to git's settings and hooks during the block."""
+    private = git_dir / FOLDER
+    shutil.rmtree(private, ignore_errors=True)
+    (private / "hooks").mkdir(parents=True)
+    (private / "config").touch(0o600)  # a remote's URL can contain a password
+    (private / "config").write_bytes(HOOKS_PATH.sub(b"", (common_dir / "config").read_bytes()))
+    with suppress(OSError):
+        shutil.copytree(common_dir / "info", private / "info")
+    shared = {entry.name for entry in common_dir.iterdir() if entry.suffix != ".lock"} - PRIVATE
+    for name in shared | CREATED_ON_DEMAND:
+        (private / name).symlink_to(common_dir / name)
+    _set_common_dir(git_dir, FOLDER)
+    try:
+        yield
+    finally:
+        with suppress(FileNotFoundError):  # the setup has removed the worktree
+            _set_common_dir(git_dir, "../..")
+        shutil.rmtree(private, ignore_errors=True)
+
+
+def _set_common_dir(git_dir: Path, path: str) -> None:
+    """Replace `commondir` atomically, because git commands in other worktrees also read it."""
+    temporary = git_dir / "commondir.new"
+    temporary.write_text(f"{path}\n")
+    temporary.replace(git_dir / "commondir")
