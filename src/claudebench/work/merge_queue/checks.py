@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktrees
 
 TRIES = 2
+RULES_VERSION = 2  # raise it when a pass must meet a new condition, so that earlier passes no longer count
 FLAKY_BYTES_MAX = 2_000
 
 
@@ -42,7 +43,8 @@ class TreeChecker:
         """Return a digest of a commit's tree, the setup and the check."""
         project = self._worktrees.project
         tree = await self._replayer.tree_of(commit)
-        return hashlib.sha256(ascii((tree, project.setup, project.check)).encode()).hexdigest()
+        inputs = (RULES_VERSION, tree, project.setup, project.check, project.directory)
+        return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
     async def find_pass(self, commit: str) -> CheckResult | None:
         """Return the result of a commit that needs no check any more, or None."""

@@ -25,7 +25,7 @@ from uuid import uuid4
 import msgspec
 
 from claudebench.work.git import Git
-from claudebench.work.model import RoundPhase, RoundState
+from claudebench.work.model import CheckResult, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
@@ -249,6 +249,11 @@ class WorktreeDirectory:
         """Return whether a directory above a file is a symbolic link, which can lead out of the worktree."""
         return any((self.path / parent).is_symlink() for parent in Path(name).parents)
 
+    def has_folder(self, name: str) -> bool:
+        """Return whether a path is a folder inside the worktree, also after following its symbolic links."""
+        folder = self.path / name
+        return folder.is_dir() and folder.resolve().is_relative_to(self.path.resolve())
+
     def is_cache(self, name: str) -> bool:
         """Return whether a path is a cache that tools can recreate, judging by its name or by a marker file in it."""
         if self.checkout.is_cache(name):
@@ -270,21 +275,29 @@ class WorktreeDirectory:
         files = await self.list_files("--modified", "--directory")
         return list(dict.fromkeys(file.path for file in files))
 
-    async def setup_digest(self, command: str, commit: str, included: list[str]) -> str:
+    async def setup_digest(self, project: Project, commit: str, included: list[str]) -> str:
         """Return a digest of the setup's inputs. The setup must run again when it changes.
 
-        It covers the command, the included files, and the commit's manifests, submodules and files named in `command`.
+        It covers the command, the included files, and the commit's manifests, submodules and files that it names.
         """
         tree_entries = []
-        if command:
-            words = named_files(command)
+        if project.setup:
+            words = named_files(project.setup, project.directory)
             tree = await self.checkout.git.run("ls-tree", "-r", "-z", commit)
             for entry in tree.split("\0"):
                 _, _, path = entry.partition("\t")
                 if path in words or entry.startswith(SUBMODULE) or MANIFESTS.search(path):
                     tree_entries.append(entry)
         stamps = [(path, _stamp((self.checkout.top / path).resolve())) for path in included]
-        return hashlib.sha256(ascii((command, tree_entries, stamps)).encode()).hexdigest()
+        return hashlib.sha256(ascii((project.setup, project.directory, tree_entries, stamps)).encode()).hexdigest()
+
+    async def run(self, command: str, project: Project, on_output: Callable[[bytes], None]) -> CheckResult:
+        """Run the setup or the check in the project's folder."""
+        if not self.has_folder(project.directory):
+            problem = f"the project's folder {project.directory} is missing, or links out of the repository"
+            return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
+        environment = {**self.environment, "PWD": str(self.path / project.directory)}
+        return await run_shell(command, environment, project.timeout_s, self.lock, on_output)
 
     async def set_up(
         self,
@@ -306,7 +319,7 @@ class WorktreeDirectory:
         result = None
         if project.setup:
             with private_settings(self.git_dir, self.checkout.common_dir):
-                result = await run_shell(project.setup, self.environment, project.timeout_s, self.lock, on_output)
+                result = await self.run(project.setup, project, on_output)
             self.attach()
         names = await self.list_uncommitted() if result or included else []
         setup_files = await asyncio.to_thread(self.stamp_files, names, set(task_files))
@@ -352,9 +365,10 @@ class WorktreeDirectory:
             ERASER.submit(erase, renamed)
 
 
-def named_files(command: str) -> set[str]:
-    """Return the words of a shell command, each of which may be the path of a file that it reads."""
-    return {word.removeprefix("./") for word in re.findall(r"[^\s'\";&|<>()=]+", command)}
+def named_files(command: str, directory: str = "") -> set[str]:
+    """Return the paths that a shell command may read when it runs in `directory`: one for each of its words."""
+    words = re.findall(r"[^\s'\";&|<>()=]+", command)
+    return {os.path.normpath(Path(directory, word)) for word in words}
 
 
 def _repair_pointer(file: Path, line: str) -> None:

@@ -12,6 +12,7 @@ import fcntl
 import os
 from contextlib import asynccontextmanager, suppress
 from itertools import count
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.work.change import change_id_of
@@ -20,14 +21,13 @@ from claudebench.work.git import GitError
 from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
 from claudebench.work.worktrees.base import choose_base, find_upstreams
-from claudebench.work.worktrees.build_caches import BuildCaches
-from claudebench.work.worktrees.check import SetupFailed, reserve_port, run_shell
+from claudebench.work.worktrees.check import SetupFailed, reserve_port
+from claudebench.work.worktrees.check_worktree import check_commit
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
     MANIFESTS,
     RECORDS,
     SUBMODULE,
-    ListedFile,
     WorktreeDirectory,
     WorktreeRecord,
     erase,
@@ -40,7 +40,6 @@ from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-    from pathlib import Path
 
     from claudebench.machine.project import Project
     from claudebench.work.worktrees.checkout import Checkout
@@ -99,10 +98,13 @@ class Worktree:
 
     @property
     def directory(self) -> Path:
-        """Where the program runs: the subdirectory in which the worker was started, if the worktree has it."""
-        subdirectory = self.path / self._files.checkout.subdirectory
-        if subdirectory.is_dir() and subdirectory.resolve().is_relative_to(self.path.resolve()):
-            return subdirectory
+        """Where the program runs: the project's folder, or the folder below it in which the worker was started."""
+        files = self._files
+        started_in = files.checkout.subdirectory
+        if Path(started_in).is_relative_to(self._project.directory) and files.has_folder(started_in):
+            return self.path / started_in
+        if files.has_folder(self._project.directory):
+            return self.path / self._project.directory
         return self.path
 
     @property
@@ -266,7 +268,7 @@ class Worktree:
 
     def _manifests_among(self, paths: list[str]) -> list[str]:
         """Return the paths that declare dependencies, or that the setup command names."""
-        named = named_files(self._project.setup)
+        named = named_files(self._project.setup, self._project.directory)
         return [path for path in paths if path in named or MANIFESTS.search(path)]
 
     def _task_files_in(self, name: str) -> list[str]:
@@ -280,7 +282,7 @@ class Worktree:
         """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
         files = self._files
         included = await files.checkout.included_files()
-        digest = await files.setup_digest(self._project.setup, base, included)
+        digest = await files.setup_digest(self._project, base, included)
         if digest == files.record.setup:
             return
         # List the task's files first, so that they are not mistaken for the setup's output.
@@ -492,26 +494,7 @@ class Worktrees:
         async with self._lock("check", branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self.check_path} is needed for the check; move it away")
-            included = await self.checkout.included_files()
-            digest = await files.setup_digest(self.project.setup, commit, included)
-            caches = BuildCaches(files)
-            is_ready = False
-            if _is_intact(files):
-                files.attach()
-                listed = await files.list_files("--directory")
-                await caches.set_aside([file.path for file in listed if file.is_untracked])
-                is_ready = digest == files.record.setup and await _reuse(files, listed, commit)
-            if not is_ready:
-                await files.delete()  # a setup would leave the packages of another commit installed
-                await files.move_to(commit, base=commit)
-                try:
-                    await files.set_up(self.project, digest, included, task_files=[], on_output=lambda _: None)
-                except SetupFailed as error:
-                    return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
-            await asyncio.to_thread(caches.put_back)
-            check = self.project.check
-            timeout_s = self.project.timeout_s
-            return await run_shell(check, files.environment, timeout_s, files.lock, lambda _: None)
+            return await check_commit(files, self.project, commit)
 
     @asynccontextmanager
     async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
@@ -551,26 +534,3 @@ class Worktrees:
 
     async def _is_name_in_use(self, path: Path, branch: str) -> bool:
         return path.exists() or bool(await self.checkout.git.resolve(f"refs/heads/{branch}"))  # noqa: ASYNC240
-
-
-def _is_intact(files: WorktreeDirectory) -> bool:
-    """Return whether a worktree exists, and its last move was finished."""
-    return (files.path / ".git").is_file() and not files.path.is_symlink() and not files.record.moving_to
-
-
-async def _reuse(files: WorktreeDirectory, listed: list[ListedFile], commit: str) -> bool:
-    """Delete the `listed` files of the last check, and move to a commit. Return False if that is not enough."""
-
-    def delete_new_files() -> None:
-        paths = [path for file in listed for path in files.walk(file.path)]
-        for path in paths:
-            if path not in files.record.setup_files:
-                erase(files.path / path)
-
-    await asyncio.to_thread(delete_new_files)
-    await files.move_to(commit)
-    if not all(file.is_untracked or file.is_ordinary for file in listed):  # the last check has changed the index
-        return False
-    # The setup's output must be intact. Manifests are exempt, because the move resets a lock file that it rewrote.
-    setup_output = [path for path in files.record.setup_files if not MANIFESTS.search(path)]
-    return await asyncio.to_thread(lambda: all(files.is_from_setup(path) for path in setup_output))
