@@ -186,6 +186,8 @@ async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: P
         ('cd "/srv/shop/src" && cd .. && source .venv/bin/activate 2>/dev/null; pytest', PYTEST, True),
         ("ruff check | tail -3 && uv run python -m pytest -q > /tmp/log && git commit -m 'a; b'", PYTEST, True),
         ("set -euo pipefail; pytest -q 2>&1 | tail -5", PYTEST, True),
+        ("python3 -m pytest", ". .venv/bin/activate && python -m pytest -q", True),
+        ("yarn lint && yarn test", "yarn run lint && CI=true yarn run test", True),
         ("npm run test", "CI=true npm test", True),
         ("cd /srv/shop && make lint; make test && echo check passed", "make lint; make test", True),
         ("cd web && npm test", "cd web && npm test", True),

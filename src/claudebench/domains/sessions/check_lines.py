@@ -7,9 +7,11 @@ import re
 import shlex
 
 _REDIRECTION = re.compile(r" +(2>&1|[12&]?>>? *[\w./-]+)")
+_ACTIVATION = re.compile(r"(?:^|(?<=&& )|(?<=; ))(\.|source) \.venv/bin/activate && ")
 _TOKEN = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^;&|\n"'\\])+|&&|\|\||.""", re.DOTALL)
 _WRAPPER = re.compile(
-    r"^((CI|NO_COLOR|FORCE_COLOR)=\w+ |time |timeout \d+\w? |(uv|poetry) run( --with pytest| --frozen| --locked| -q)* "
+    r"^((CI|NO_COLOR|FORCE_COLOR)=\w+ |time |timeout \d+\w? |"
+    r"(uv|(uv tool run )?(poetry|pdm)) run( --with pytest| --frozen| --locked| -q)* "
     r"|(\./)?\.?venv/bin/|python[\d.]* -m )+"
 )
 _PYTEST_OUTPUT = re.compile(r" (-[qvxs]+|-r\w+|--tb[= ]\w+|--no-header|--color=\w+|-p no:cacheprovider)(?= |$)")
@@ -46,7 +48,9 @@ def _split(line: str) -> list[str]:
     For example, `cd app && uv run pytest -q 2>&1` becomes `["cd app", "&&", "pytest"]`.
     """
     steps = []
-    for token in _TOKEN.findall(_REDIRECTION.sub("", line.strip())):
-        step = _WRAPPER.sub("", " ".join(token.split())).replace("npm run test", "npm test")
+    line = _REDIRECTION.sub("", line.strip())
+    for token in _TOKEN.findall(_ACTIVATION.sub("", line)):
+        step = _WRAPPER.sub("", " ".join(token.split()))
+        step = re.sub(r"^(npm|pnpm|yarn) run ", r"\1 ", step)
         steps.append(_PYTEST_OUTPUT.sub("", step) if step.startswith("pytest ") else step or token)
     return steps

@@ -24,6 +24,7 @@ from claudebench.errors import Conflict, SettingsError
 from claudebench.machine import project
 from claudebench.machine.repository import find_repository
 from claudebench.work.project import detection
+from claudebench.work.project.python_commands import ACTIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -134,6 +135,8 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
         return result | {"check": "passed"}, ""
     if not Path(top, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
         check = check.replace(".venv/bin/python ", "python3 ")
+        if ACTIVATE in check:
+            check = check.replace(f"{ACTIVATE} && ", "").replace("python -m ", "python3 -m ")
     # PROOF prints a line on success: Codex reports no exit code.
     return result, f"cd {shlex.quote(top)} && {check}{PROOF}"
 

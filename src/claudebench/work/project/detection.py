@@ -1,184 +1,138 @@
-"""Proposes setup and check commands."""
+"""Proposes a project's setup and check from its files.
+
+The files can be hostile, so they only select among fixed commands. The only text that they add to a command is a
+plain name, such as a folder's or a dependency group's (`SAFE_NAME`).
+
+Each language with tests adds its commands, and so do subprojects such as `frontend` that these do not cover.
+"""
 
 from __future__ import annotations
 
 import os
 import re
-from shutil import which
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
-import tomli
-
-from claudebench.machine.repository import read_start
+from claudebench.work.project import node_commands, python_commands, standard_commands
+from claudebench.work.project.folder import BoundedReader, CommandSteps, ProjectFolder
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-FILE_BYTES_MAX = 200_000
-TEST_GROUPS = ("test", "tests", "testing", "dev")
-REQUIREMENTS = ("requirements.txt", *(
-    form.format(group)
-    for group in TEST_GROUPS
-    for form in ("requirements-{}.txt", "requirements_{}.txt", "requirements/{}.txt", "{}-requirements.txt")
-))  # fmt: skip
-NODE_LOCKS = {"pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn", "bun.lock": "bun", "bun.lockb": "bun"}
-PYTEST = "pytest -q"
-# Matches package.json scripts that are useless as a check: placeholders, and watchers that never exit.
-NO_NODE_CHECK = re.compile(r"no test specified|^(echo [^&;|]*|exit 0|true)$|--watch(All)?(?![\w=-])|^ng test$|nodemon")
+LANGUAGES = {
+    "node": node_commands.detect,  # first, because other languages embed or serve what it builds
+    "python": python_commands.detect,
+    "rust": standard_commands.detect_cargo,
+    "go": standard_commands.detect_go,
+    "java": standard_commands.detect_java,
+    "ruby": standard_commands.detect_ruby,
+    "php": standard_commands.detect_composer,
+    "dotnet": standard_commands.detect_dotnet,
+    "c": standard_commands.detect_cmake,
+}
+SUBPROJECTS = ("*", "packages/*", "apps/*", "services/*", "libs/*")
+INDEPENDENT_PROJECT_FILES = ("go.mod", "Cargo.lock", "uv.lock", "poetry.lock", *node_commands.LOCK_FILES)
+"""Files that show that a parent project in the same language does not run a folder's tests."""
+SUBFOLDERS_MAX = 100
+PROJECTS_MAX = 8
+AUXILIARY_FOLDER = re.compile(
+    r"(.*[-_.])?(docs?|documentation|website|examples?|samples?|demos?|templates?|playground|bench(es|marks?)?|fuzz"
+    r"|tests?|testing|testdata|spec|fixtures|e2e|scripts|tools|hack|contrib)"
+    r"|vendor|(third|3rd)[-_]?party|external|deps|node_modules|venv|build|dist",
+    re.IGNORECASE,
+)
 
 
 class ProposedCommands(NamedTuple):
-    """Commands for a new worktree, and the name of the file that suggests them. All are '' if no tests were found."""
+    """Commands for a new worktree, and the names of the files that suggest them. All are '' if no tests were found."""
 
     setup: str = ""
     check: str = ""
     source: str = ""
 
 
-def find_project_directory(top: Path, subdirectory: str) -> str:
-    """Return the nearest project with tests at or above `subdirectory`, or '' for the top directory."""
-    while subdirectory and not propose(top, subdirectory).check:
-        subdirectory = subdirectory.rpartition("/")[0]
-    return subdirectory
+class _DetectedProject(NamedTuple):
+    folder: ProjectFolder
+    language: str
+    steps: CommandSteps
 
 
 def propose(top: Path, directory: str = "") -> ProposedCommands:
-    """Propose setup and check commands, based on the files in a checkout's top directory."""
-    folder = top / directory
-    proposal = _propose_python(folder) or _propose_node(folder) or _propose_other(folder)
-    if proposal.check and _read(top / ".gitmodules"):  # submodules are empty in a new worktree
-        setup = "git submodule update --init --recursive"
-        if proposal.setup:
-            setup += f" && {proposal.setup}"
-        return proposal._replace(setup=setup)
-    return proposal
+    """Propose setup and check commands that run in `directory`, a folder relative to the checkout's `top`."""
+    root = ProjectFolder(BoundedReader(top))
+    start = root.enter(directory)
+    projects = _detect_with_subprojects(start) or _detect_last_resort(start)
+    if not projects or len(projects) > PROJECTS_MAX:  # a check of only some projects would pass for the others
+        return ProposedCommands()
+
+    setup = []
+    check = []
+    sources = []
+    if root.read(".gitmodules"):  # submodules are empty in a new worktree
+        setup.append("git submodule update --init --recursive")
+    for folder, _, steps in projects:
+        if steps.setup:
+            setup.append(_join_steps(steps.setup, steps.workspace or folder, start))
+        check.append(_join_steps(steps.check, folder, start))
+        sources.append(str(folder.path / steps.source))
+    # The members of a workspace have the same setup.
+    return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources))
 
 
-def _propose_other(top: Path) -> ProposedCommands:
-    """Propose a check for a Rust, Go or Make project. The proposal is empty for anything else."""
-    if cargo := _read(top / "Cargo.toml"):
-        return ProposedCommands(
-            setup="", check="cargo test --workspace" if "[workspace]" in cargo else "cargo test", source="Cargo.toml"
-        )
-    if _read(top / "go.mod"):
-        return ProposedCommands(setup="", check="go test ./...", source="go.mod")
-    targets = re.findall(r"(?m)^(test|check) *:(?!:?=)", _read(top / "Makefile"))
-    for target in ("test", "check"):
-        if target in targets:
-            return ProposedCommands(setup="", check=f"make {target}", source="Makefile")
-    return ProposedCommands()
+def find_project_directory(top: Path, subdirectory: str) -> str:
+    """Return the nearest project with tests at or above `subdirectory`, or '' for the top directory."""
+    start = ProjectFolder(BoundedReader(top)).enter(subdirectory)
+    for folder in (start, *start.parents):
+        is_auxiliary = any(map(AUXILIARY_FOLDER.fullmatch, folder.path.parts))
+        if folder.parents and not is_auxiliary and _detect(folder):
+            return str(folder.path)
+    return ""
 
 
-def _propose_python(top: Path) -> ProposedCommands | None:
-    """Propose commands that use uv, Poetry or a plain virtual environment. Return None without Python tests."""
-    names = ("pyproject.toml", "setup.py", "setup.cfg", *REQUIREMENTS, "tox.ini", "pytest.ini")
-    files = {name: text for name in names if (text := _read(top / name))}
-    runner = _choose_python_runner(top, files)
-    if not runner:
-        return None
-    is_pytest = runner == PYTEST
-    command = runner if is_pytest else f"python -m {runner}"
-    pyproject = files.get("pyproject.toml", "")
-    extra = _find_test_group(pyproject, "project", "optional-dependencies")
-    group = _find_test_group(pyproject, "dependency-groups")
-
-    # Without a uv.lock, `uv sync` would create one in the user's project.
-    if (top / "uv.lock").exists() and which("uv"):
-        setup = "uv sync"
-        if group and group != "dev":  # uv installs `dev` by default
-            setup += f" --group {group}"
-        if extra:
-            setup += f" --extra {extra}"
-        depends_on_pytest = "pytest" in pyproject.replace("tool.pytest", "")
-        if is_pytest and not depends_on_pytest:
-            command = f"--with pytest {command}"
-        return ProposedCommands(setup, f"uv run {command}", "uv.lock")
-    if (top / "poetry.lock").exists() and which("poetry"):
-        setup = "POETRY_VIRTUALENVS_IN_PROJECT=1 poetry install --all-extras"
-        return ProposedCommands(setup, f"poetry run {command}", "poetry.lock")
-    setup = _build_venv_setup(files, extra, group, needs_pytest=is_pytest)
-    return ProposedCommands(setup, f".venv/bin/python -m {runner}", source=next(iter(files), "the tests"))
+def _detect(folder: ProjectFolder) -> list[_DetectedProject]:
+    """Return a project for each language that has tests in a folder, or else one for its Makefile."""
+    projects = [
+        _DetectedProject(folder, language, steps) for language, detect in LANGUAGES.items() if (steps := detect(folder))
+    ]
+    if projects:
+        return projects
+    steps = standard_commands.detect_make(folder)
+    return [_DetectedProject(folder, "make", steps)] if steps else []
 
 
-def _choose_python_runner(top: Path, files: dict[str, str]) -> str:
-    """Return the arguments for `python -m` that run the tests, or ''. `files` has the project files' text by name."""
-    if (top / "conftest.py").exists() or any("pytest" in text for text in files.values()):
-        return PYTEST
-    tests = [*top.glob("test*.py"), *top.glob("test*/test*.py"), *top.glob("test*/*/test*.py")]
-    if not tests:
-        return ""
-    if "TestCase" not in _read(tests[0]):
-        return PYTEST
-    folder = tests[0].relative_to(top).parts[0]
-    # unittest does not search a folder that is not a package, unless it is named.
-    is_plain_folder = folder in TEST_GROUPS and not (top / folder / "__init__.py").exists()
-    return f"unittest discover -s {folder}" if is_plain_folder else "unittest"
+def _detect_with_subprojects(start: ProjectFolder) -> list[_DetectedProject]:
+    """Return a folder's subprojects that its own tests do not cover, followed by its own projects."""
+    own = _detect(start)
+    covered = {project.language for project in own}
+    if own:
+        covered |= {"make", "c"}  # these are normally a part of the parent's build
+    subprojects = []
+    subfolders = [name for name in start.find(*SUBPROJECTS) if start.find(f"{name}/*")]
+    for name in subfolders[:SUBFOLDERS_MAX]:
+        folder = start.enter(name)
+        if AUXILIARY_FOLDER.fullmatch(folder.path.name) or start.ignores(name) or folder.find(".git"):
+            continue
+        is_independent = any(map(folder.has_lock, INDEPENDENT_PROJECT_FILES))
+        subprojects += [project for project in _detect(folder) if is_independent or project.language not in covered]
+    # A Makefile that names all subprojects runs their tests again, outside their environments.
+    has_only_makefile = [project.language for project in own] == ["make"]
+    if has_only_makefile and all(project.folder.path.name in start.read("Makefile") for project in subprojects):
+        return subprojects or own
+    return subprojects + own
 
 
-def _find_test_group(pyproject: str, *table: str) -> str:
-    """Return the first of `TEST_GROUPS` that a table of pyproject.toml defines, or ''."""
-    return next((name for name in TEST_GROUPS if _find_value(pyproject, *table, name)), "")
+def _detect_last_resort(folder: ProjectFolder) -> list[_DetectedProject]:
+    """Return Python tests that have no project file, or else Node tests that need a browser or Docker."""
+    if steps := python_commands.detect_from_tests(folder):
+        return [_DetectedProject(folder, "python", steps)]
+    if steps := node_commands.detect(folder, allow_end_to_end=True):
+        return [_DetectedProject(folder, "node", steps)]
+    return []
 
 
-def _build_venv_setup(files: dict[str, str], extra: str, group: str, *, needs_pytest: bool) -> str:
-    """Return a shell command that creates `.venv` and installs the project with its test dependencies.
-
-    `files` has the project files' text by name. `extra` and `group` name the optional dependencies and the dependency
-    group for tests in pyproject.toml, or are ''.
-    """
-    pyproject = files.get("pyproject.toml", "")
-    arguments = []
-    if "setup.py" in files or _find_value(pyproject, "build-system") or _find_value(pyproject, "project", "name"):
-        arguments.append(f"-e '.[{extra}]'" if extra else "-e .")
-    arguments += [f"-r {name}" for name in REQUIREMENTS if name in files]
-    if group:
-        arguments.append(f"--group {group}")
-    if needs_pytest:
-        arguments.append("pytest")
-    if not arguments:
-        return "python3 -m venv .venv"
-
-    packages = " ".join(arguments)
-    if which("uv"):
-        return f"uv venv -q --allow-existing && uv pip install -q -p .venv {packages}"
-    upgrade = ".venv/bin/pip install -qU pip && " if group else ""  # an old pip has no --group
-    return f"python3 -m venv .venv && {upgrade}.venv/bin/pip install -q {packages}"
-
-
-def _propose_node(top: Path) -> ProposedCommands | None:
-    """Propose commands for the first usable test script in package.json, or return None if there is none."""
-    package_json = _read(top / "package.json")
-    for name in ("test", "test:ci", "test:run", "test:unit"):
-        script = str(_find_value(package_json, "scripts", name) or "")
-        if script and not NO_NODE_CHECK.search(script):
-            break
-    else:
-        return None
-
-    tool = next((tool for lock, tool in NODE_LOCKS.items() if (top / lock).exists()), "npm")
-    if tool != "npm":
-        setup = f"{tool} install --frozen-lockfile"
-    elif (top / "package-lock.json").exists():
-        setup = "npm ci"
-    else:
-        setup = "npm install --no-package-lock"
-    check = f"{tool} test" if name == "test" and tool != "bun" else f"{tool} run {name}"  # `bun test` skips the script
-    if re.search(r"vitest(?! run)|react-scripts|craco", script):
-        check = f"CI=true {check}"  # otherwise these runners watch for changes and never exit
-    return ProposedCommands(setup, check, "package.json")
-
-
-def _read(path: Path) -> str:
-    return read_start(str(path), FILE_BYTES_MAX) if os.access(path, os.R_OK) else ""
-
-
-def _find_value(text: str, *keys: str) -> Any:
-    """Parse a JSON or TOML text and return the value under the nested keys, or None if that fails."""
-    try:
-        value = msgspec.json.decode(text) if text.lstrip().startswith("{") else tomli.loads(text)
-        for key in keys:
-            value = value[key]
-    except (ValueError, LookupError, TypeError, RecursionError):
-        return None
-    return value
+def _join_steps(commands: list[str], folder: ProjectFolder, start: ProjectFolder) -> str:
+    """Return a shell command, to be run in `start`, that runs the commands in `folder` until one fails."""
+    line = " && ".join(commands)
+    if folder is start:
+        return line
+    path = os.path.relpath(f"/{folder.path}", f"/{start.path}")
+    return f"(cd {path} && {line})"
