@@ -18,10 +18,13 @@ from claudebench.work.model import CodeChange
 
 CHANGE_ID_LENGTH = 12
 OUTCOMES_MAX = 100  # in one call of `change.record`
+FINDINGS_MAX = 20  # of one revision
+FINDING_TEXT_MAX = 200
 REVISION_MAX = 1_000_000_000
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
 RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
+Fingerprint = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)", extra={"form": "32 hexadecimal digits"})]
 CommitId = Annotated[str, Meta(max_length=64)]
 
 
@@ -40,6 +43,22 @@ class ChangeState(StrEnum):
     SET_ASIDE = "set_aside"  # someone removed it from the series, or it has no task to return to; the user decides
     DROPPED = "dropped"
     MERGED = "merged"
+
+
+class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
+    """A secret or a huge file in a revision. It never contains the secret's value."""
+
+    fingerprint: Fingerprint
+    place: Annotated[
+        str, Meta(max_length=FINDING_TEXT_MAX, description="A path, or words such as `the commit message`")
+    ]
+    line: Annotated[int, Meta(ge=0, le=2**32, description="0 if the finding is not about a line")] = 0
+    kind: Annotated[str, Meta(max_length=FINDING_TEXT_MAX, description="What is there, such as `a GitHub token`")]
+
+    def __str__(self) -> str:
+        """Return a clause such as `line 3 of deploy.py has a GitHub token`."""
+        place = f"line {self.line} of {self.place}" if self.line else self.place
+        return f"{place} has {self.kind}"
 
 
 class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
@@ -77,6 +96,8 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     details: Annotated[
         CodeChange | None, Meta(description="Its files, check and summary. The diff is empty unless it was requested")
     ] = None
+    findings: Annotated[list[ScreeningFinding], Meta(description="What keeps its latest work from landing")] = []
+    allowed: Annotated[list[ScreeningFinding], Meta(description="The findings that the user has allowed")] = []
     updated_at: str = ""
 
     @property

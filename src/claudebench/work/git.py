@@ -6,12 +6,12 @@ import asyncio
 import os
 import signal
 from asyncio.subprocess import PIPE
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import AsyncIterator, Collection, Mapping
     from pathlib import Path
 
 GIT_VARIABLES = frozenset({
@@ -67,12 +67,46 @@ class Git:
         Raises:
             GitError: the exit code is not in `codes`. With `bytes_max`, a failure only ends the output.
         """
+        process = await self._spawn(arguments, env, bytes_max)
+        try:
+            output, errors = await process.communicate(stdin)
+        except asyncio.CancelledError:
+            with suppress(OSError):  # it has ended
+                os.killpg(process.pid, signal.SIGTERM)  # also ends ssh and gpg, and lets git remove its lock files
+            raise
+        if process.returncode not in codes:
+            if arguments[0] == "lfs":  # it lists the objects that it could not upload on stdout
+                errors = output + errors
+            raise GitError(
+                f"git {arguments[0]} failed: {_summarise_errors(errors)}",
+                errors[-ERROR_BYTES_MAX:].decode(errors="replace"),
+            )
+        return os.fsdecode(output).removesuffix("\n")
+
+    @asynccontextmanager
+    async def start(self, *arguments: str) -> AsyncIterator[asyncio.subprocess.Process]:
+        """Yield a git process that answers requests on its stdin. It ends with the block."""
+        process = await self._spawn(arguments, env=None, bytes_max=0)
+        assert process.stdin
+        try:
+            yield process
+        except BaseException:
+            with suppress(OSError):  # it has ended
+                os.killpg(process.pid, signal.SIGTERM)
+            raise
+        finally:
+            process.stdin.close()
+            await process.communicate()
+
+    async def _spawn(
+        self, arguments: tuple[str, ...], env: Mapping[str, str] | None, bytes_max: int
+    ) -> asyncio.subprocess.Process:
         command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
         if bytes_max:
             command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
         # A relative entry of PATH could find a program that an agent has put into its worktree.
         search_path = ":".join(filter(os.path.isabs, os.get_exec_path()))
-        process = await asyncio.create_subprocess_exec(
+        return await asyncio.create_subprocess_exec(
             *command,
             stdin=PIPE,
             stdout=PIPE,
@@ -81,18 +115,6 @@ class Git:
             pass_fds=self.locks,
             start_new_session=True,
         )
-        try:
-            output, errors = await process.communicate(stdin)
-        except asyncio.CancelledError:
-            with suppress(OSError):  # it has ended
-                os.killpg(process.pid, signal.SIGTERM)  # also ends ssh and gpg, and lets git remove its lock files
-            raise
-        if process.returncode not in codes:
-            raise GitError(
-                f"git {arguments[0]} failed: {_summarise_errors(errors)}",
-                errors[-ERROR_BYTES_MAX:].decode(errors="replace"),
-            )
-        return os.fsdecode(output).removesuffix("\n")
 
     async def resolve(self, name: str) -> str:
         """Return the id of a revision, or '' if there is none."""

@@ -45,7 +45,7 @@ class TaskStage(StrEnum):
 class Feedback(TypedDict, total=False):
     """The reason why a change came back to its agent. Programs receive it as part of the task's JSON."""
 
-    kind: Literal["conflict", "hook failed", "check failed", "push refused"]
+    kind: Literal["conflict", "stopped", "hook failed", "check failed", "push refused"]
     text: str  # instructions for the agent
     files: list[str]  # the files with conflicts
     output: str  # the end of the check output
@@ -70,6 +70,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
         feedback: why the change came back; empty if it has not.
+        findings: the fingerprints of the secrets and huge files that were last reported to the agent.
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
         revision: the revision that was last submitted from this worktree.
         submitted: that revision's snapshot commit, while it is queued or has landed.
@@ -84,6 +85,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     request: str = ""
     rejections: int = 0
     feedback: Feedback = {}
+    findings: list[str] = []
     failures: int = 0
     revision: int = 0
     submitted: str = ""

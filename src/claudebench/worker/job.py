@@ -110,12 +110,13 @@ class Job:
     worker, `timeout` after its time limit, and `stopped` when this worker ends.
     """
 
-    __slots__ = ("_on_wait", "_output", "_output_left", "_progress", "awaited", "cancel_reason", "task")
+    __slots__ = ("_on_wait", "_output", "_output_left", "_progress", "awaited", "cancel_reason", "mask", "task")
 
     def __init__(self, task: dict[str, Any], on_wait: Callable[[], object] = lambda: None) -> None:
         """Create a job from the reply of `task.claim`. `on_wait` is called in any thread when `awaited` has changed."""
         self.task = task
         self.awaited: list[str] = []  # the ids of the tasks whose results the function is waiting for
+        self.mask: Callable[[str], str] = str  # hides secrets in the output, error and question before they are sent
         self._on_wait = on_wait
         self.cancel_reason: CancelReason | None = None
         self._progress: tuple[float, str] | None = None  # the latest share and message that were not sent yet
@@ -171,7 +172,7 @@ class Job:
 
     def log(self, text: str) -> None:
         """Add a line to the output of the task, which is sent about once a second and ends after 1 MiB."""
-        line = to_utf8(text) + "\n"
+        line = to_utf8(self.mask(text)) + "\n"
         for start in range(0, len(line), CHUNK_CHARACTERS):
             chunk = line[start : start + CHUNK_CHARACTERS]
             self._output_left -= len(chunk.encode())

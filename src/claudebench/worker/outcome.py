@@ -95,7 +95,7 @@ def find_outcome(job: Job, execution: asyncio.Future[Any], *, is_stopping: bool)
 def _find_release(job: Job, error: BaseException) -> Outcome | None:
     """Return the outcome that hands the task back without failing it, or None if the exception is a failure."""
     if isinstance(error, AskUser):
-        question = to_utf8(error.question.strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
+        question = to_utf8(job.mask(error.question).strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
         return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
     if isinstance(error, SplitTask):
         return _outcome(job, "task.split", {"parts": error.parts})
@@ -107,7 +107,8 @@ def _find_release(job: Job, error: BaseException) -> Outcome | None:
 
 def failed(job: Job, error: str, *, retryable: bool = False) -> Outcome:
     """Return the outcome of an attempt that failed."""
-    return _outcome(job, "task.fail", {"error": to_utf8(error[:ERROR_CHARACTERS_MAX]), "retryable": retryable})
+    error = to_utf8(job.mask(error)[:ERROR_CHARACTERS_MAX])
+    return _outcome(job, "task.fail", {"error": error, "retryable": retryable})
 
 
 def _outcome(job: Job, method: str, params: Mapping[str, Any]) -> Outcome:

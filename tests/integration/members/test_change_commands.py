@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.errors import Unauthorized
+from claudebench.errors import Conflict, Unauthorized
 from claudebench.testing.conditions import eventually
 from claudebench.work.change import change_id_of
 
@@ -52,6 +52,26 @@ async def test_only_the_holder_updates_and_only_the_user_decides(team: Team) -> 
             with pytest.raises(Unauthorized):
                 await caller.call(command, id="t-1", reason="No")
         await ada.person.call(command, id="t-1", reason="No")
+
+
+async def test_only_the_user_allows_exactly_the_findings_shown(team: Team) -> None:
+    """Agents and colleagues cannot allow a finding, and the user cannot allow one that they have not seen."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    await _start(ada.agents)
+    finding = {"fingerprint": "a" * 32, "place": "tls.pem", "line": 1, "kind": "a private key"}
+    await ada.agents.call("change.update", taskId="t-1", epoch=1, series=SHARED, state="working", findings=[finding])
+    await ada.agents.call("task.ask", id="t-1", epoch=1, question="Is it a false alarm?")
+
+    for caller in (ada.agents, team.agents, bob.person):
+        with pytest.raises(Unauthorized):
+            await caller.call("change.allow", id="t-1", fingerprints=["a" * 32])
+    with pytest.raises(Conflict, match="other findings"):
+        await ada.person.call("change.allow", id="t-1", fingerprints=["b" * 32])
+    change = await ada.person.call("change.allow", id="t-1", fingerprints=["a" * 32])
+
+    assert change["allowed"] == [finding]
+    assert "question" not in await ada.person.call("task.get", id="t-1")
 
 
 async def test_a_colleague_evicts_only_from_a_shared_series(team: Team) -> None:

@@ -92,7 +92,24 @@ def drop(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
         commands.drop(id_, yes=yes)
 
 
+@review.command(epilog=example("claudebench review allow t-5"))
+@click.argument("id_", metavar="ID", type=_parse_id, help="Id of the task, such as t-7.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@with_client
+@json_option
+def allow(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
+    """Let a change land that was stopped for a secret or a huge file.
+
+    It shows the findings and asks first. Any other finding stops the change again.
+    """
+    from claudebench.cli.review.steps import open_review
+
+    _refuse_task_program()
+    with open_review(client, json=json) as commands:
+        commands.allow(id_, yes=yes)
+
+
 def _refuse_task_program() -> None:
     """Keep a task's program from deciding by mistake. It runs as the user, so this cannot stop a hostile one."""
     if task_id := os.environ.get("CLAUDEBENCH_TASK"):
-        raise Unauthorized(f"this program runs for {task_id}; only the user can merge, reject or drop a change")
+        raise Unauthorized(f"this program runs for {task_id}; only the user can merge, allow, reject or drop a change")

@@ -109,7 +109,7 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
         yield "warning", f"! {output.format_cell(warning)}"
     for note in [*item.notes, *item.check_notes]:
         yield "same", f"       {shorten(note)}"
-    paragraphs = [item.detail, change.summary]
+    paragraphs = [item.detail, change.summary, item.mask_note]
     if item.worktree:
         paragraphs.append(f"Work is kept in {item.worktree}")
     for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary

@@ -18,10 +18,18 @@ if TYPE_CHECKING:
         AffectedChange,
         DropPreview,
         MergePreview,
+        ReviewAllowance,
         ReviewDrop,
         ReviewMerge,
         ReviewRejection,
     )
+
+
+def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
+    """Yield what was allowed, and what happens next."""
+    for finding in allowance.findings:
+        yield f"allowed: {finding}"
+    yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: claudebench work")
 
 
 def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:

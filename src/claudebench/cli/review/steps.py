@@ -92,6 +92,15 @@ class TerminalReview:
         if series:
             self._run(overview.mark_shown(series, detailed))
 
+    def allow(self, name: str, *, yes: bool) -> None:
+        """Show the findings that have stopped a change, and allow them."""
+        allowance = decisions.preview_allow(self._client, name)
+        if not yes:
+            findings = [str(finding) for finding in allowance.findings]
+            _confirm(findings, f"Let {allowance.id} land and be pushed with this?", "Nothing was allowed")
+        decisions.allow(self._client, allowance)
+        self._print(allowance, results.describe_allowance(allowance))
+
     def reject(self, name: str, reason: str) -> None:
         """Return a change to its agent."""
         series, _ = self._try_to_read_series()

@@ -21,14 +21,14 @@ from claudebench.client.generated.types import (
     LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
     QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
     ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport,
-    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, SeriesRecord,
-    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
-    StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult,
-    TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput,
-    TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice,
-    UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList,
-    VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
-    WebhookTestResult, WorkspaceNames, WorkspaceState,
+    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding,
+    SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
+    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
+    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
+    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
+    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -187,7 +187,11 @@ class BudgetCommands(CommandGroup):
 
 
 class ChangeCommands(CommandGroup):
-    """The commands `change.*`. Right `person`: drop, reject."""
+    """The commands `change.*`. Right `person`: allow, drop, reject."""
+
+    def allow(self, id: str, fingerprints: Sequence[str], **options: Unpack[CallOptions]) -> ChangeRecord:
+        """Let a change land despite its findings, such as a test key. This ends its task's question."""
+        return self._run("change.allow", ChangeRecord, options, id=id, fingerprints=fingerprints)
 
     def begin_rebuild(self, series: str, **options: Unpack[CallOptions]) -> SeriesRecord:
         """Give a series a new term. Calls with an earlier term are refused from then on."""
@@ -246,12 +250,14 @@ class ChangeCommands(CommandGroup):
         self, task_id: str, epoch: int, series: str,
         state: Literal["check_failed", "checking", "conflict", "queued", "working"], *, revision: int | None = None,
         repairs: int | None = None, depends_on: Sequence[str] | None = None, reason: str | None = None,
-        details: CodeChange | None = None, **options: Unpack[CallOptions],
+        details: CodeChange | None = None, findings: Sequence[ScreeningFinding] | None = None,
+        **options: Unpack[CallOptions],
     ) -> ChangeRecord:
         """Record the progress of a task's change. Only the task's holder can."""
         return self._run(
             "change.update", ChangeRecord, options, taskId=task_id, epoch=epoch, series=series, state=state,
             revision=revision, repairs=repairs, dependsOn=depends_on, reason=reason, details=details,
+            findings=findings,
         )
 
 

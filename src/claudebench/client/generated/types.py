@@ -363,6 +363,10 @@ class ChangeRecord(ApiType, kw_only=True):
     """Why it is in this state, such as the user's reason for a rejection"""
     details: CodeChange | None = None
     """Its files, check and summary. The diff is empty unless it was requested"""
+    findings: list[ScreeningFinding] = []
+    """What keeps its latest work from landing"""
+    allowed: list[ScreeningFinding] = []
+    """The findings that the user has allowed"""
     updated_at: str = ""
 
 
@@ -1654,6 +1658,18 @@ class ScheduleTriggerResult(ApiType, kw_only=True):
 
     name: str
     task_id: str
+
+
+class ScreeningFinding(ApiType, kw_only=True):
+    """A secret or a huge file in a revision. It never contains the secret's value."""
+
+    fingerprint: str
+    place: str
+    """A path, or words such as `the commit message`"""
+    line: int = 0
+    """0 if the finding is not about a line"""
+    kind: str
+    """What is there, such as `a GitHub token`"""
 
 
 class ScriptMetrics(ApiType, kw_only=True):

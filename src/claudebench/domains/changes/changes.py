@@ -40,6 +40,7 @@ EVENTS = (
     EventType("change.checking", "the check of a revision began", ChangeTransition),
     EventType("change.conflict", "a revision did not apply to its series", ChangeTransition),
     EventType("change.check_failed", "a revision failed the check, or the remote refused it", ChangeTransition),
+    EventType("change.allowed", "the user allowed the findings that had stopped a change", ChangeTransition),
     EventType("change.landed", "a revision entered its series", ChangeTransition),
     EventType("change.rejected", "the user requested another revision of a change", ChangeTransition),
     EventType("change.evicted", "a change left its series, and its task was reopened", ChangeTransition),
@@ -120,4 +121,13 @@ async def drop(request: model.ChangeDropRequest, context: Context, changes: Chan
     return context.record_change(await changes.drop(context.origin(request.instance_id or ""), request))
 
 
-COMMANDS = (get, list_, update, begin_rebuild, confirm, record, reject, drop)
+@handler("change.allow", right="person")
+async def allow(request: model.ChangeAllowRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Let a change land despite its findings, such as a test key. This ends its task's question.
+
+    Any other finding stops the change again.
+    """
+    return context.record_change(await changes.allow(context.origin(), request))
+
+
+COMMANDS = (get, list_, update, begin_rebuild, confirm, record, reject, drop, allow)

@@ -24,11 +24,24 @@ BEGUN = (("change.begin_rebuild", {"series": SERIES}),)
 CONFIRM = {"series": SERIES, "term": 1, "revisions": [{"id": ID, "revision": 1}]}
 RECORD = {"series": SERIES, "term": 1, "outcomes": [{"id": ID, "title": TITLE, "state": "landed", "revision": 1}]}
 REJECT = {"id": "t-1", "reason": "Mention the new option"}
+FINDING = {
+    "fingerprint": "5d41402abc4b2a76b9719d911017c592",
+    "place": "tests/tls.pem",
+    "line": 1,
+    "kind": "a private key",
+}
+STOPPED = (
+    *CLAIMED,
+    ("change.update", UPDATE | {"state": "working", "findings": [FINDING]}),
+    ("task.ask", {"id": "t-1", "epoch": 1, "question": "Is this key only for tests?"}),
+)
+ALLOW = {"id": "t-1", "fingerprints": [FINDING["fingerprint"]]}
 
 _RECORD = ChangeRecord(id=ID, task_id="t-1", series=SERIES, title=TITLE, updated_at="2026-03-01T09:00:05.000Z")
 _QUEUED = to_builtins(_RECORD) | {"state": "queued", "revision": 1}
 _REJECTED = _QUEUED | {"state": "rejected", "rejectedRevision": 1, "rejections": 1, "reason": REJECT["reason"]}
 _DROPPED = _QUEUED | {"state": "dropped", "removedRevision": 1, "droppedRevision": 1, "rejections": 1}
+_ALLOWED = _QUEUED | {"state": "working", "allowed": [FINDING]}
 _SERIES = {"name": SERIES, "term": 1}
 
 EXAMPLES = {
@@ -48,6 +61,7 @@ EXAMPLES = {
     "change.reject": CommandDocs(
         (Example("a queued change", REJECT, _REJECTED, given=QUEUED),), errors=(NotFound, Conflict, LimitReached)
     ),
+    "change.allow": CommandDocs((Example("a test key", ALLOW, _ALLOWED, given=STOPPED),), errors=(NotFound, Conflict)),
     "change.drop": CommandDocs(
         (Example("a queued change", {"id": "t-1"}, _DROPPED, given=QUEUED),), errors=(NotFound, Conflict)
     ),

@@ -10,13 +10,16 @@ from msgspec import UNSET, Meta, UnsetType
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.tasks.model import MESSAGE_MAX, Id, Message, TaskId
 from claudebench.work.change import (
+    FINDINGS_MAX,
     OUTCOMES_MAX,
     ChangeId,
     ChangeOutcome,
     ChangeRecord,
     ChangeState,
     CommitId,
+    Fingerprint,
     RevisionNumber,
+    ScreeningFinding,
     SeriesRecord,
 )
 from claudebench.work.model import CodeChange
@@ -80,6 +83,10 @@ class ChangeUpdateRequest(ChangeRequest):
     ] = None
     reason: Annotated[str | None, Meta(description="Why it is in this state; a long text is shortened")] = None
     details: Annotated[CodeChange | None, Meta(description="Replaces the stored details and diff")] = None
+    findings: Annotated[
+        Annotated[list[ScreeningFinding], Meta(max_length=FINDINGS_MAX)] | None,
+        Meta(description="The secrets and huge files that keep the work from landing"),
+    ] = None
 
 
 class ChangeBeginRebuildRequest(ChangeRequest):
@@ -141,6 +148,14 @@ class ChangeRejectRequest(ChangeDecisionRequest, kw_only=True):
 
 class ChangeDropRequest(ChangeDecisionRequest, kw_only=True):
     reason: Annotated[str, Meta(max_length=MESSAGE_MAX, description="Why the change is dropped")] = ""
+
+
+class ChangeAllowRequest(ChangeRequest):
+    id: ChangeOrTaskId
+    fingerprints: Annotated[
+        list[Fingerprint],
+        Meta(min_length=1, max_length=FINDINGS_MAX, description="The fingerprints of all its findings, in their order"),
+    ]
 
 
 def _check_outcome(outcome: ChangeOutcome) -> None:

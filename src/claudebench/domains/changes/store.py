@@ -15,7 +15,7 @@ from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.changes import model
 from claudebench.domains.tasks.model import MESSAGE_MAX
 from claudebench.guard.secrets.redaction import masked
-from claudebench.work.change import ChangeRecord, ChangeState, SeriesRecord
+from claudebench.work.change import ChangeRecord, ChangeState, ScreeningFinding, SeriesRecord
 from claudebench.work.model import DIFF_BYTES_MAX, CodeChange, fit
 
 if TYPE_CHECKING:
@@ -32,7 +32,8 @@ CONFIRM = LuaScript(__package__, "confirm")
 RECORD = LuaScript(__package__, "record")
 REJECT = LuaScript(__package__, "reject")
 DROP = LuaScript(__package__, "drop")
-SCRIPTS = (GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP)
+ALLOW = LuaScript(__package__, "allow")
+SCRIPTS = (GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP, ALLOW)
 DETAILS_BYTES_MAX = 65_536  # without the diff
 TITLE_MAX = 500  # characters
 COMMITS_MAX = 100
@@ -62,6 +63,7 @@ class PackedUpdate(msgspec.Struct):
     depends_on: list[str] | None
     reason: str | None
     details: PackedDetails | None
+    findings: list[ScreeningFinding] | None = None
 
 
 class PackedOutcome(msgspec.Struct):
@@ -133,6 +135,7 @@ class ChangeStore:
             depends_on=request.depends_on,
             reason=request.reason and request.reason[:MESSAGE_MAX],
             details=_pack_details(request.details),
+            findings=request.findings,
         )
         position, record, details = await self.connection.change(UPDATE, origin, _pack(update))
         return Change(position.decode(), _read_record(record, details))
@@ -158,6 +161,10 @@ class ChangeStore:
 
     async def drop(self, origin: Origin, request: model.ChangeDropRequest) -> Change[ChangeRecord]:
         position, record = await self.connection.change(DROP, origin, _pack_decision(request))
+        return Change(position.decode(), _read_record(record))
+
+    async def allow(self, origin: Origin, request: model.ChangeAllowRequest) -> Change[ChangeRecord]:
+        position, record = await self.connection.change(ALLOW, origin, request.id, " ".join(request.fingerprints))
         return Change(position.decode(), _read_record(record))
 
 
@@ -200,6 +207,8 @@ def _read_record(packed: bytes, details: bytes | None = None, diff: bytes | None
     stored = msgspec.msgpack.decode(packed)
     record = ChangeRecord(**{name: stored[name] for name in ChangeRecord.__struct_fields__ if name in stored})
     record.state = ChangeState(record.state)
+    record.findings = msgspec.convert(record.findings, list[ScreeningFinding])
+    record.allowed = msgspec.convert(record.allowed, list[ScreeningFinding])
     record.updated_at = iso(stored["updated_ms"])
     if details:
         record.details = msgspec.json.decode(details, type=CodeChange)

@@ -15,8 +15,9 @@ from msgspec.structs import asdict, replace
 
 from claudebench.core.log.event import Event
 from claudebench.core.telemetry.secret_names import MASK, names_secret
+from claudebench.core.telemetry.token_formats import PREFIXES
 from claudebench.guard import regex
-from claudebench.guard.secrets.redaction import KNOWN_TOKEN, OWN_TOKENS, PREFIXES, hide_secrets, mask_text
+from claudebench.guard.secrets.redaction import KNOWN_TOKEN, OWN_TOKENS, hide_secrets, mask_text
 from claudebench.guard.secrets.secret_arguments import PROGRAMS, READ_FROM_STDIN
 
 T = TypeVar("T")

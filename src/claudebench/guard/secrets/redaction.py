@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from claudebench.core.telemetry.secret_names import MASK, PUBLIC_KEY, is_secret_name
 from claudebench.core.telemetry.secret_names import SECRET_NAME as _NAME
+from claudebench.core.telemetry.token_formats import PREFIXES, PRIVATE_KEY_HEADER, URL_PASSWORD, WEBHOOK_PREFIX
 from claudebench.guard import regex
 from claudebench.guard.facts.tools import LINE_FIELDS
 from claudebench.guard.secrets.secret_arguments import PRINTERS, find_argument_secrets
@@ -68,16 +69,12 @@ _COOKIES = re.compile(r"[\"'](?:set-)?cookie:[^\"'\r\n]+", re.IGNORECASE)
 _COOKIE_VALUE = re.compile(r"; ?[\w.-]+=([^;\s]+)")
 _BEARER = re.compile(r"(?<!\w)bearer[ \t](?!-)([\w.~+/=-]{4,})", re.IGNORECASE)
 # https://user:SECRET@host
-_USERINFO = re.compile(r"://[^/\s:@]*:([^/\s]+)@")
+_USERINFO = re.compile(URL_PASSWORD)
 # https://SECRET@host
 _URL_TOKEN = re.compile(r"https?://(?![a-z_][a-z._-]*[:@])([^/\s:@\"'<>]+)(?::[^/\s]+)?@")
-_WEBHOOK = re.compile(r"(?:hooks\.slack\.com/[a-z]+/|discord(?:app)?\.com/api/webhooks/\d+/)([\w/-]+)")
-_PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]{0,32}PRIVATE KEY(?: BLOCK)?-----(.*?)(?=-----END |\Z)", re.DOTALL)
+_WEBHOOK = re.compile(rf"{WEBHOOK_PREFIX}([\w/-]+)")
+_PRIVATE_KEY = re.compile(rf"{PRIVATE_KEY_HEADER}(.*?)(?=-----END |\Z)", re.DOTALL)
 _KEY_LINE = re.compile(r"(?:\n|\\n)[ \t]*+(?!-)([\w+/=-]{12,}+)(?![ \t])")
-PREFIXES = (
-    r"gh[pousr]_|github_pat_|glpat-|glsa_|sk-|[sr]k_(?:live|test)_|xox[abeprs]-|xapp-|AKIA|ASIA|npm_|pypi-|AIza|ya29\."
-    r"|hf_|hvs\.|SG\.|dckr_pat_|dop_v1_|shpat_|tskey-|whsec_|ATATT|AGE-SECRET-KEY-1|cb[mat]_"
-)
 _JWT = r"(?<![_-])eyJ[\w-]{8,}\.[\w.-]{8,}"
 KNOWN_TOKEN = re.compile(rf"(?<![A-Za-z0-9])(?:whsec_[\w+/=]{{16,}}|(?:{PREFIXES})[\w.-]{{16,}}|{_JWT})")
 # Not checksums, which begin with `SHA256:`, `sha512-` or `h1:`, and not public SSH keys, which begin with `AAAA`.

@@ -301,7 +301,7 @@ class BatchLander:
         except PushRefused as error:
             if culprit := await self._narrow_down(view):
                 # If the remote also declines an empty commit, this raises, and the merge queue pauses.
-                await queue.refs.try_push(await queue.replayer.write_empty(view.tips.landed or view.tips.target))
+                await queue.refs.try_push(await queue.replayer.write_empty(view.tips.published or view.tips.target))
                 refusal = CheckResult("failed", f"git push {queue.project.remote}", output=error.output)
                 self._send_back(culprit, LandingVerdict("push refused", refusal))
 

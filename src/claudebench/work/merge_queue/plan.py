@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.checks import TreeChecker
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.replay import Replayer
+    from claudebench.work.merge_queue.screening import SeriesScreening
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
     from claudebench.work.model import CheckResult
 
@@ -45,9 +46,10 @@ class CheckedSeries(NamedTuple):
 class RebuildPlanner:
     """Replays the changes of a view on its target. `target_name` is the target's name in messages."""
 
-    def __init__(self, replayer: Replayer, checks: TreeChecker, target_name: str) -> None:
+    def __init__(self, replayer: Replayer, checks: TreeChecker, screening: SeriesScreening, target_name: str) -> None:
         self._replayer = replayer
         self._checks = checks
+        self._screening = screening
         self._target_name = target_name
 
     async def plan(self, view: SeriesView, without: Iterable[ChangeRemoval] = ()) -> RebuildPlan:
@@ -76,6 +78,8 @@ class RebuildPlanner:
             if needed := sorted(absent_tasks.intersection(change.record.depends_on)):
                 eviction = _evict(change, f"depends on {list_names(needed)}")
                 return eviction._replace(needs_answer=not dropped_tasks.isdisjoint(needed))
+            if findings := await self._screening.screen(view, commit):
+                return _evict(change, f"is stopped, because {findings[0]}")
             merged = await self._replayer.apply(commit, tree)
             if merged.conflicts:
                 return _evict(change, f"has a conflict in {list_names(merged.conflicts)}", merged.conflicts)
@@ -123,7 +127,7 @@ class RebuildPlanner:
             raise TargetFails(
                 f"The check `{result.command}` fails on {self._target_name} ({target[:12]}), without any new change. "
                 f"Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair",
-                result,
+                self._screening.screener.mask(result),  # it can become the description of a repair task
             )
 
     async def _bisect(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:

@@ -29,8 +29,10 @@ from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import LandingRefs, queue_up
 from claudebench.work.merge_queue.replay import Replayer, top_of
+from claudebench.work.merge_queue.screening import SeriesScreening
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
 from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
+from claudebench.work.screening.screener import ChangeScreener
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Collection, Sequence
@@ -42,7 +44,10 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult, CodeChange
     from claudebench.work.worktrees.worktrees import Worktrees
 
-OPTIONS = ("-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false")
+OPTIONS = (
+    "-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false",
+    "-c", "lfs.allowIncompletePush=false",
+)  # fmt: skip
 
 
 class QueueReporter(Protocol):
@@ -84,10 +89,12 @@ class MergeQueue:
         self.client = client
         self.git = Git(worktrees.checkout.top, OPTIONS)
         self.refs = LandingRefs(self.git, worktrees.checkout.common_dir, self.project, reporter.announce)
-        self.records = ChangeRecords(call or client.call, self.refs.series)
+        self.screener = ChangeScreener(worktrees.checkout, self.refs.target_ref)
+        self.records = ChangeRecords(call or client.call, self.refs.series, self.screener.mask)
+        self._screening = SeriesScreening(self.git, self.screener, self.records, self.project.remote)
         self.replayer = Replayer(self.git)
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
-        self.planner = RebuildPlanner(self.replayer, self.checks, self.refs.target_name)
+        self.planner = RebuildPlanner(self.replayer, self.checks, self._screening, self.refs.target_name)
         # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
         self._style: CommitStyle | None = None
         self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
@@ -101,6 +108,8 @@ class MergeQueue:
         """Return the series without waiting for the turn. `SeriesReader.read` describes the arguments."""
         async with self._publishing:
             view = await self._reader.read(strict=strict, target=target)
+        if not self.screener.is_loaded:  # only now has the target been fetched
+            await self.screener.load_values()
         if self.project.remote:  # otherwise only this clone runs checks, and needs nobody's word for them
             self.checks.published_digest = view.series.passed
         return view
@@ -256,7 +265,7 @@ class MergeQueue:
                 if not is_kept and commit not in removal.change.record.commits:  # someone may have edited it
                     await self.refs.back_up(commit, f"{removal.change.name} was put back on {LANDED}, and leaves again")
             else:
-                await self.refs.save(branch, commit)
+                await self.refs.save(branch, commit, push=await self._screening.may_push(commit))
         unrecorded = [removal for removal in removals if not removal.is_recorded]
         outcomes = [removal.change.outcome(removal.state, removal.reason) for removal in unrecorded]
         await self.records.record([*findings, *outcomes])

@@ -9,7 +9,7 @@ import msgspec
 from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, SeriesRecord
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from claudebench.work.change import ChangeOutcome
 
@@ -32,14 +32,15 @@ class RevisionClaim(TypedDict):
 
 
 class ChangeRecords:
-    """The client of the `change` commands for one series.
+    """The client of the `change` commands for one series. `mask` hides the secrets in an outcome.
 
     `confirm` and `record` raise `Stale` if another process has begun a rebuild since `begin_rebuild`.
     """
 
-    def __init__(self, call: ServerCall, series: str) -> None:
+    def __init__(self, call: ServerCall, series: str, mask: Callable[[ChangeOutcome], ChangeOutcome]) -> None:
         self.series = series
         self._call = call
+        self._mask = mask
         self._term = 0
 
     async def begin_rebuild(self) -> None:
@@ -66,6 +67,7 @@ class ChangeRecords:
 
     async def record(self, outcomes: Sequence[ChangeOutcome], passed: str = "") -> None:
         """Store outcomes, and the digest of the tree that has been published."""
+        outcomes = [self._mask(outcome) for outcome in outcomes]
         # An outcome with a diff is large, so it gets a request of its own.
         groups = [[outcome] for outcome in outcomes if outcome.details]
         small = [outcome for outcome in outcomes if not outcome.details]

@@ -12,9 +12,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import Conflict, Stale
+from claudebench.work import lfs
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.git import Git, GitError
 from claudebench.work.model import LANDED
+from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -31,6 +33,9 @@ PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 BRANCH_RULE = re.compile(r"protected branch|non-fast-forward|force.push|cannot lock|failed to update", re.IGNORECASE)
 """Matches a remote's reasons for declining a push that concern the branch, and not the commits."""
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
+LFS_PATHS_MAX = 200  # of one download
+LFS_REFUSAL = re.compile(r"\((missing|corrupt)\)|missing object|unable to find source|\[(413|422)\]", re.IGNORECASE)
+"""Matches the reasons for a failed LFS upload that concern an object, and not the connection."""
 NO_PROMPTS = {
     "GIT_TERMINAL_PROMPT": "0", "GCM_INTERACTIVE": "never", "SSH_ASKPASS_REQUIRE": "never", "SSH_ASKPASS": "",
     "LC_ALL": "C",
@@ -113,6 +118,8 @@ class LandingRefs:
         if self._remote and not published:
             landed = commits.get(SEEN_REF) or commits.get(LOCAL_LANDED_REF, "")
         elif self._remote and {commits.get(SEEN_REF), commits.get(LOCAL_LANDED_REF)} != {published}:
+            if commits.get(SEEN_REF) != published:
+                await self._download_lfs_objects(published)
             await self._update_copy(published)
         return Tips(landed, commits[self.target_ref], published)
 
@@ -145,11 +152,11 @@ class LandingRefs:
         if self._remote:
             await self._update_copy(new)
 
-    async def save(self, branch: str, commit: str) -> None:
-        """Put a change that leaves the series on a branch, here and on the remote."""
+    async def save(self, branch: str, commit: str, *, push: bool) -> None:
+        """Put a change that leaves the series on a branch, here and, with `push`, on the remote."""
         async with self._writing(f"refs/heads/{branch}"):
             await self._git.run("update-ref", f"refs/heads/{branch}", commit)
-        if self._remote:
+        if push:
             await self._push(branch, commit, "--force")
 
     async def keep_locally(self, branch: str, commit: str) -> bool:
@@ -171,6 +178,7 @@ class LandingRefs:
         if self._remote:
             spec = f"+refs/heads/{branch}*:refs/remotes/{self._remote}/{branch}*"
             await self._run_on_remote(*FETCH, "--", self._remote, spec)
+            await self._download_lfs_objects(f"refs/remotes/{self._remote}/{branch}")
 
     async def delete_saved(self, branch: str, commit: str) -> None:
         """Delete the branch of a change that has landed again, unless someone has used it since."""
@@ -193,7 +201,29 @@ class LandingRefs:
 
     async def _push(self, branch: str, commit: str, force_option: str) -> None:
         """Set one of our branches on the remote to a commit, or delete it if the commit is ''."""
+        if commit:
+            await self._upload_lfs_objects(commit)
         await self._run_on_remote(*PUSH, force_option, "--", self._remote, f"{commit}:refs/heads/{branch}")
+
+    async def _upload_lfs_objects(self, commit: str) -> None:
+        """Do the work of git-lfs's pre-push hook, which does not run in the worker's git calls."""
+        paths = await lfs.list_new_pointers(self._git, commit, f"--remotes={self._remote}")
+        if not paths:
+            return
+        if await lfs.is_installed(self._git):
+            await self._run_on_remote("lfs", "push", "--", self._remote, commit)
+        elif await lfs.is_used(self._git, commit):  # otherwise the file only quotes a pointer
+            raise MergeQueuePaused(
+                f"{to_utf8(paths[0])} is stored with Git LFS, and cannot be pushed. Install git-lfs."
+            )
+
+    async def _download_lfs_objects(self, commit: str) -> None:
+        """Fetch the LFS objects of other machines' changes. A checkout would look only on the default remote."""
+        paths = await lfs.list_new_pointers(self._git, commit, self.target_ref)
+        if paths:
+            include = f"--include={','.join(paths[:LFS_PATHS_MAX])}"
+            with suppress(MergeQueuePaused):  # a checkout that needs an object tries again, and reports the error
+                await self._run_on_remote("lfs", "fetch", include, "--", self._remote, commit)
 
     async def require_not_checked_out(self) -> None:
         """Raise `MergeQueuePaused` if a move of the landing branch would change a checkout."""
@@ -260,11 +290,7 @@ class LandingRefs:
                 f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
                 f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."
             )
-            if (
-                isinstance(error, GitError)
-                and "[remote rejected]" in error.output
-                and not BRANCH_RULE.search(error.output)
-            ):
+            if isinstance(error, GitError) and _refuses_commits(error.output):
                 raise PushRefused(reason, error.output) from None
             raise MergeQueuePaused(reason) from None
 
@@ -282,6 +308,13 @@ class LandingRefs:
                         await asyncio.sleep(POLL_S)
                     file.unlink()
             yield
+
+
+def _refuses_commits(output: str) -> bool:
+    """Return whether a push has failed because of its content, which an agent can change."""
+    if "[remote rejected]" in output:
+        return not BRANCH_RULE.search(output)
+    return bool(LFS_REFUSAL.search(output))
 
 
 def _read_clone_id(state_dir: Path) -> str:

@@ -156,12 +156,14 @@ class ProgramPool:
                 self._resume(state)
             return False
         if state.reason:  # it was already paused, so the program is the likely cause
-            self._pause_with_backoff(state, state.reason if state.is_waiting else _describe_failures(program, ending))
+            self._pause_with_backoff(
+                state, state.reason if state.is_waiting else _describe_failures(program, job, ending)
+            )
             return True
         if job.attempt == 1:  # retries do not count: at the end of a queue, only the bad tasks are left
             state.failures += 1
         if state.failures >= FAILURES_MAX:
-            self._pause_with_backoff(state, _describe_failures(program, ending))
+            self._pause_with_backoff(state, _describe_failures(program, job, ending))
         return False
 
     def pause(self, program: Program, reason: str) -> None:
@@ -305,6 +307,6 @@ async def wait_forever() -> None:
     await asyncio.Event().wait()
 
 
-def _describe_failures(program: Program, ending: Ending) -> str:
-    line = last_line(ending.answer or ending.output)[:200] or f"exit code {ending.code}"
+def _describe_failures(program: Program, job: Job, ending: Ending) -> str:
+    line = last_line(job.mask(ending.answer or ending.output))[:200] or f"exit code {ending.code}"
     return f"{program.name} is paused, because it fails at once on task after task: {line}"

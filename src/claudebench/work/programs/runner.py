@@ -75,7 +75,7 @@ class ProgramOutput:
             return
         text = to_utf8("\n".join(shown))
         self._tail = f"{self._tail}\n{text}"[-END_CHARACTERS_MAX:]
-        if line := last_line(self._tail):
+        if line := last_line(self._job.mask(self._tail)):
             self._on_line(self._job, line)
         if self._log_bytes_left >= 0:
             self._log_bytes_left -= len(text.encode()) + 1
@@ -246,7 +246,7 @@ class ProgramRunner:
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
                 raise AskUser(f"The agent gives this task back. What should it do? {summary}")
             author = ending.report.get("instanceId", "worker")
-            await self.call("task.comment", id=job.id, text=summary, instanceId=author)
+            await self.call("task.comment", id=job.id, text=job.mask(summary), instanceId=author)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
             return
@@ -260,7 +260,7 @@ class ProgramRunner:
         if ending.code == TRY_LATER:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:
-            reason = last_line(ending.error or ending.output)
+            reason = last_line(job.mask(ending.error or ending.output))
             detail = f": {reason}" if reason else ""
             raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 

@@ -1,4 +1,4 @@
-"""The user's decisions about changes: reject, drop and merge.
+"""The user's decisions about changes: allow, reject, drop and merge.
 
 A drop and a merge each have a preview, which takes no lock. The queue thus keeps running while the user reads it.
 """
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
-from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState
+from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, ScreeningFinding
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -99,6 +99,26 @@ class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
     left_out: list[AffectedChange]
     evictions: list[AffectedChange]
     problem: str
+
+
+class ReviewAllowance(msgspec.Struct):
+    """The findings that the user allows for a task's change."""
+
+    id: str
+    findings: list[ScreeningFinding]
+
+
+def preview_allow(client: Client, name: str) -> ReviewAllowance:
+    """Return the findings that have stopped a change."""
+    change = find_change(client, None, name)
+    if not change.record or not change.record.findings:
+        raise Conflict(f"{change.name} has nothing to allow; to see its state, type: claudebench review {change.name}")
+    return ReviewAllowance(change.name, change.record.findings)
+
+
+def allow(client: Client, allowance: ReviewAllowance) -> None:
+    """Allow the previewed findings. The server refuses if the change has others by now."""
+    client.call("change.allow", id=allowance.id, fingerprints=[finding.fingerprint for finding in allowance.findings])
 
 
 def reject(client: Client, series: ReviewedSeries | None, name: str, reason: str, author: str) -> ReviewRejection:
@@ -222,6 +242,7 @@ def _identify(series: ReviewedSeries | None, change: NamedChange) -> dict[str, A
     """Return the parameters that name a change in a decision, with what the server has not recorded about it."""
     outcome = _find_unrecorded(series, change) if series else None
     if series and outcome:
+        outcome = series.queue.screener.mask(outcome)
         return {"id": change.id, "series": series.queue.refs.series, "landed": msgspec.to_builtins(outcome)}
     if not change.record:
         raise Conflict(f"{change.name} has no change; to see why, type: claudebench task why {change.name}")

@@ -37,6 +37,7 @@ GROUPS = {
     "merged anyway": GroupTitle("merged anyway", "merged anyway"),
     "probably merged": GroupTitle("probably merged", "probably merged"),
     "set aside": GroupTitle("set aside", "set aside"),
+    "stopped": GroupTitle("stopped", "stopped"),
     "question": GroupTitle("asks you", "ask you"),
     "budget": GroupTitle("over budget", "over budget"),
     "check failed": GroupTitle("still fails", "still fail"),
@@ -63,6 +64,7 @@ COMMANDS = {
     "merged anyway": [DROP, REJECT],
     "probably merged": [DROP, REJECT, RETRY],
     "set aside": [DROP, REJECT, RETRY],
+    "stopped": ["review allow {id}", ANSWER, "task cancel {id}"],
     "question": [ANSWER],
     "budget": ["budget raise {id}"],
     "check failed": [RETRY],
@@ -75,6 +77,7 @@ COMMANDS = {
 UNFINISHED = ("in_progress", "pending")
 STATUSES = ("completed", "failed", *UNFINISHED)
 RECENT = timedelta(days=1)  # how long a session's work and a kept worktree are listed, since no merge ends that
+MASKED = re.compile(r"(?<!\*)\*{3}(?!\*)")
 FILE_HEADER = re.compile(r"diff --git (?:a/(.*) b/\1$|(.*))")
 
 
@@ -146,6 +149,13 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         if self.change.check.flaky_output:
             notes.append("the check passed at the second try")
         return notes
+
+    @property
+    def mask_note(self) -> str:
+        """A sentence for a change whose summary or diff may differ from its commit; otherwise ''."""
+        if self.change and MASKED.search(f"{self.change.summary}\n{self.change.diff}"):
+            return "*** may hide text that looks like a secret. If so, the commit still has that text."
+        return ""
 
     @property
     def size(self) -> str:
@@ -237,7 +247,13 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     if group and item.group in {"", "open", "kept", "missing"}:
         item.group = group
         item.detail = item.detail if item.status in UNFINISHED else ""
-    item.notes = [*_describe_record(item, record), *_describe_next_step(item, record)]
+    if record.findings and item.group == "question":
+        item.group = "stopped"
+    item.notes = [
+        *_describe_record(item, record),
+        *_describe_findings(item, record),
+        *_describe_next_step(item, record),
+    ]
 
 
 def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
@@ -273,6 +289,15 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield "its change has landed, and can be merged"
     if record.saved_branch:
         yield f"it is saved on {record.saved_branch}"
+
+
+def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
+    """Yield the secrets and huge files that the task's question does not name, and the allowed ones."""
+    for finding in record.findings:
+        if str(finding) not in item.detail:
+            yield f"stopped: {finding}"
+    for finding in record.allowed:
+        yield f"allowed in review: {finding}"
 
 
 def _describe_next_step(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:

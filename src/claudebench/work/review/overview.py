@@ -165,10 +165,10 @@ async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
 
 
 def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
-    """Give an item the files and the diff from git. The stored check, summary and agent are kept."""
+    """Give an item the files and the diff from git. The stored check and agent are kept."""
     if stored := item.change:
         in_git.check = stored.check
-        in_git.summary = stored.summary or in_git.summary
+        in_git.summary = in_git.summary or stored.summary  # the stored one is masked
         in_git.agent = stored.agent
     item.change = in_git
 

@@ -74,6 +74,9 @@ async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summ
     # After a repair, agents often report only the repair. The earlier message still describes the change.
     if problem in {"conflict", "check failed"}:
         return state.message
+    if problem == "stopped":
+        has_secret = attempt.job.mask(state.message) != state.message
+        return "" if has_secret else state.message
     if own_message := await _read_own_message(attempt, worktree, start):
         return own_message
     if problem == "hook failed":
@@ -130,7 +133,7 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
             if not should_retry:
                 return program, ending
         if ending.answer and not ending.error:  # leave its last message for the agent that continues
-            text = fit(ending.answer, SHORT_BYTES_MAX)
+            text = fit(job.mask(ending.answer), SHORT_BYTES_MAX)
             await attempt.programs.call("task.comment", id=job.id, text=text, instanceId=program.name)
 
 

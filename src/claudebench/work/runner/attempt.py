@@ -76,6 +76,7 @@ class CodingAttempt:
         """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""
         if self.change.is_done:  # an earlier revision has landed meanwhile
             return
+        fields = {name: self.queue.screener.mask(value) for name, value in fields.items()}
         holder = {"taskId": self.job.id, "epoch": self.job.epoch, "series": self.queue.records.series}
         reply = await self.programs.call("change.update", state=state, **holder, **fields)
         self.change = msgspec.convert(reply, ChangeRecord)

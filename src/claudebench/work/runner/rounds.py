@@ -5,6 +5,8 @@ The worktree's `RoundState` is saved after each step, so that a crash loses no f
     WRITE  -> SUBMIT   the agent has finished, or an evicted change was restored
     SUBMIT -> REPAIR   a conflict, a failed hook or check, or a refused push
     REPAIR -> SUBMIT   the agent has finished
+    SUBMIT -> REPAIR   a conflict, a secret, a failed check or a refused push
+    REPAIR -> SUBMIT   the agent has finished, or the user has allowed what looked like a secret
     any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
 """
 
@@ -31,6 +33,7 @@ from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
+from claudebench.work.runner.screening import describe_findings, is_allowed, screen_revision, write_question
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 from claudebench.worker.job import AskUser, FailTask
 
@@ -116,6 +119,8 @@ class TaskRounds:
             state.request = state.request or self._attempt.request
             state.rejections = change.rejections
             self._enter(RoundPhase.SUBMIT)
+        if is_allowed(state, change):
+            self._enter(RoundPhase.SUBMIT)
         has_new_instructions = state.request != self._attempt.request or state.rejections != change.rejections
         if has_new_instructions and state.phase is not RoundPhase.WRITE:
             state.failures = 0
@@ -198,7 +203,13 @@ class TaskRounds:
             feedback = describe_conflict(unresolved, has_markers_left=True)
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None
-        return await self._run_hooks(self._create_revision(snapshot))
+        revision = self._create_revision(snapshot)
+        if not await self._passes_screening(revision):
+            return None
+        edited = await self._run_hooks(revision)
+        if edited and edited != revision and not await self._passes_screening(edited):
+            return None
+        return edited
 
     async def _run_hooks(self, revision: Revision) -> Revision | None:
         """Return a revision with the edits of the project's commit hooks, or None if it has gone back to the agent."""
@@ -223,10 +234,30 @@ class TaskRounds:
             attempt.reporter.report(self._job, "hook fixed", list_names(accepted.fixed_paths))
         return accepted.revision
 
+    async def _passes_screening(self, revision: Revision) -> bool:
+        """Return False if the work has gone back to the agent for a secret or a huge file.
+
+        Raises:
+            AskUser: the agent has kept what was reported to it, or has no round left.
+        """
+        state = self._state
+        findings = await screen_revision(self._attempt, state, revision)
+        if not findings:
+            return True
+        is_kept = all(finding.fingerprint in state.findings for finding in findings)
+        state.findings = [finding.fingerprint for finding in findings]
+        if is_kept or state.failures + 1 >= ROUNDS_MAX:
+            state.failures = 0
+            self._enter(RoundPhase.REPAIR, describe_findings(findings))
+            raise AskUser(write_question(self._job.id, findings))
+        await self._fail_round(describe_findings(findings), str(findings[0]))
+        return False
+
     def _create_revision(self, snapshot: Snapshot) -> Revision:
         change = self._attempt.change
         number = max(change.revision, self._state.revision) + 1
-        draft = self._state.message or default_message(self._job.text, self._state.summary)
+        title = self._job.mask(self._job.text)  # the agent could not take a secret out of the task's text
+        draft = self._state.message or default_message(title, self._state.summary)
         message = write_message(draft, self._job.id, change.id, number)
         follow_up_message = mark_follow_up(message) if change.landed_revision else ""
         return Revision(number, snapshot, message, follow_up_message)

@@ -59,6 +59,7 @@ class MergeQueueRunner:
             Exception: any other outcome, as `TaskLoop` expects it. The work then stays in its worktree.
         """
         self._reporter.set_stage(job, TaskStage.PREPARING)
+        job.mask = self.queue.screener.mask
         try:
             attempt = await self._land(job)
         except (MergeQueuePaused, SetupFailed) as error:
@@ -98,7 +99,7 @@ class MergeQueueRunner:
             reason = error.reason
             output = error.check.output if error.check else ""
         lines = [f"  | {line}" for line in output.splitlines()[-OUTPUT_LINES_SHOWN:]]
-        self.programs.pool.pause_queue("\n".join([reason, *lines]), self._wait_for_repair)
+        self.programs.pool.pause_queue(self.queue.screener.mask("\n".join([reason, *lines])), self._wait_for_repair)
 
     async def _wait_for_repair(self) -> None:
         """Return when the merge queue works again."""
@@ -129,6 +130,7 @@ class MergeQueueRunner:
     async def _land(self, job: Job) -> CodingAttempt:
         """Do whatever the task still needs, and return the attempt with its change's final record."""
         tip = await self.queue.tip()  # this also records a landing whose worker was killed
+        await self.queue.screener.load_values()
         attempt = CodingAttempt(
             job=job,
             change=await self._read_change(job),

@@ -124,6 +124,7 @@ TYPED = {
     "agent.resume": "resume",
     "change.reject": "review reject",
     "change.drop": "review drop",
+    "change.allow": "review allow",
     "delivery.pause": "event delivery pause",
     "delivery.resume": "event delivery resume",
     "record.list_workspaces": "data record verify",

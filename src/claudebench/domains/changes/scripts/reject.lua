@@ -1,16 +1,8 @@
 -- reject: records that the user wants another revision, and reopens the task. A repeated call changes nothing.
 --
--- uses  presence sweep task queue ownership changes change_records change_tasks decisions refuse event
+-- uses  presence sweep task ownership changes change_records change_tasks decisions refuse event
 -- ARGV  given_ms actor meta packed_decision
 -- Returns {position, record}.
-local function end_question(t)
-  drop_question(t)
-  t.ready_ms = now_ms
-  add_ready(t)
-  store_task(t)
-  emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}')
-end
-
 local decision = cmsgpack.unpack(packed_decision)
 local c, refusal = load_decided(decision)
 if not c then return refusal end

@@ -68,6 +68,7 @@ c.title = title_of(t)
 c.revision = revision
 c.repairs = update.repairs or c.repairs
 c.depends_on = update.depends_on or c.depends_on
+c.findings = update.findings or c.findings
 c.reason = update.reason or c.reason
 if is_transition then c.updated_ms = now_ms end
 if is_in_queue(c) then c.queued_ms = c.queued_ms or now_ms else measure_wait(c) end

@@ -10,6 +10,14 @@ local function release_if_held(t, why)
   release_or_fail(t, why)
 end
 
+local function end_question(t)
+  drop_question(t)
+  t.ready_ms = now_ms
+  add_ready(t)
+  store_task(t)
+  emit('task.answered', 't-' .. t.n, '{' .. task_members(t) .. '}')
+end
+
 local function unfinished_dependents(t)
   local dependents = {}
   -- Tasks that an older version has created are only in the two sets.

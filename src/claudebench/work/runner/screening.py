@@ -1,0 +1,63 @@
+"""Screens a task's revision, and describes its findings for the agent and for the user."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from claudebench.work.change import ChangeState
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.model import list_names
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.work.change import ChangeRecord, ScreeningFinding
+    from claudebench.work.model import Feedback, Revision, RoundState
+    from claudebench.work.runner.attempt import CodingAttempt
+
+INSTRUCTIONS = """\
+Your change has not landed yet, because it seems to have a secret or a huge file. Remove each one. Read a secret from \
+the environment or from an ignored file, and use a placeholder in examples. Never quote it in your summary, which \
+becomes the commit message. Earlier commits in this directory are not pushed. If a finding is a false alarm, do not \
+disguise it: leave it, and the user will decide. The findings:"""
+
+
+async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
+    """Return a revision's findings that the user has not allowed, and record them on its change."""
+    base, commit = revision.snapshot
+    messages = f"{revision.message}\n\n{revision.follow_up_message}"
+    findings = []
+    if commit != base:
+        findings = await attempt.queue.screener.screen(base, commit, messages, attempt.change.allowed)
+    if findings:
+        details = await describe_change(attempt.queue.git, attempt.queue.project, [revision.snapshot])
+        # The diff is withheld. Next to a secret that can be masked, there is often one that nothing recognises.
+        details.diff = ""
+        details.is_diff_cut = True
+        details.summary = state.summary
+        details.agent = state.agent
+        await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
+    elif attempt.change.findings:
+        await attempt.update_change(ChangeState.WORKING, findings=[])
+    return findings
+
+
+def is_allowed(state: RoundState, change: ChangeRecord) -> bool:
+    """Return whether the work came back only for findings that the user has allowed since."""
+    allowed = {finding.fingerprint for finding in change.allowed}
+    return state.feedback.get("kind") == "stopped" and allowed.issuperset(state.findings)
+
+
+def describe_findings(findings: Sequence[ScreeningFinding]) -> Feedback:
+    """Return the feedback for the agent."""
+    output = "\n".join(f"- {finding}" for finding in findings)
+    return {"kind": "stopped", "text": INSTRUCTIONS, "files": [], "output": output}
+
+
+def write_question(task_id: str, findings: Sequence[ScreeningFinding]) -> str:
+    """Return the question for the user, with the findings and the choices."""
+    return (
+        f"The change is stopped: {list_names([str(finding) for finding in findings])}.\n"
+        f"If that is a false alarm, type `claudebench review allow {task_id}`. "
+        "Otherwise answer with what the agent should do, or cancel the task."
+    )
