@@ -29,6 +29,8 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
+        verified: whether the commands have passed, or the user chose to have no check. Earlier versions saved guesses.
+        team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
     """
 
     target: str
@@ -37,6 +39,8 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     directory: str = ""
     remote: str = ""
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
+    verified: bool = False
+    team_digest: str = ""
 
 
 def projects_file() -> Path:

@@ -285,6 +285,7 @@ def _read_project_file(path: str) -> tuple[str, tuple[str, ...]]:
         settings = tomli.loads(text)
     except (OSError, ValueError, RecursionError) as error:  # RecursionError: arrays nested too deeply
         return "", (f"{path} is ignored: {error}",)
+    settings.pop("work", None)  # `claudebench work` reads this table, from the target's commit
     workspace = settings.pop("workspace", "")
     if workspace != "" and not (isinstance(workspace, str) and is_workspace(workspace)):
         return "", (f"{path} is ignored: the workspace is not valid; {WORKSPACE_RULE}",)
@@ -293,5 +294,7 @@ def _read_project_file(path: str) -> tuple[str, tuple[str, ...]]:
     ignored = ", ".join(name[:40] for name in islice(settings, NAMES_SHOWN))
     more = f" and {len(settings) - NAMES_SHOWN} more" if len(settings) > NAMES_SHOWN else ""
     user_file = names_file().with_name("config.toml")
-    note = f"ignored in {path}: {ignored}{more}; a project sets only the workspace, your settings belong in {user_file}"
+    note = (
+        f"ignored in {path}: {ignored}{more}; a project sets workspace and [work], your settings belong in {user_file}"
+    )
     return workspace, (note,)

@@ -27,6 +27,7 @@ REASON_BYTES_MAX = 1_000
 SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
 NAMES_SHOWN = 5
+OUTPUT_LINES_SHOWN = 15
 
 
 class TaskStage(StrEnum):
@@ -172,6 +173,12 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
         length = len(text) * bytes_max // size  # an estimate, because characters differ in size
         text = text[len(text) - length :] if keep_end else text[:length]
     return text
+
+
+def quote_output(heading: str, output: str, lines_max: int = OUTPUT_LINES_SHOWN) -> str:
+    """Return a heading and the last lines of a program's output. A prefix keeps them from imitating our messages."""
+    lines = [f"  | {line}" for line in output.splitlines()[-lines_max:]]
+    return "\n".join([heading, *lines])
 
 
 def list_names(names: Sequence[str]) -> str:

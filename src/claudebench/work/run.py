@@ -10,11 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-import msgspec
-
 from claudebench.amounts import Amount, describe_usage
 from claudebench.errors import SettingsError, join_names
-from claudebench.machine import project
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
@@ -24,6 +21,7 @@ from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
+from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.review.items import GROUPS
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
@@ -34,13 +32,13 @@ from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from contextlib import AbstractContextManager
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.model import CheckResult, TaskStage
     from claudebench.work.programs.program import Program
-    from claudebench.work.worktrees.checkout import Checkout
+    from claudebench.work.project.choice import ProjectChoice
     from claudebench.work.worktrees.worktrees import Worktrees
     from claudebench.worker.job import Job
 
@@ -63,6 +61,7 @@ class WorkerPlan:
     Args:
         agent_names: the names of the programs that are coding agents.
         worktrees: where tasks run. If None, they run in the working directory, and there is no merge queue.
+        choice: the origin of the worktrees' setup and check, which saves them when they pass.
         name: the prefix of the worker's instance id.
         from_members: the other users whose tasks it also runs (`--from`).
         timeout_s: the time limit of one run of a program.
@@ -74,6 +73,7 @@ class WorkerPlan:
     programs: Sequence[Program]
     agent_names: Sequence[str] = ()
     worktrees: Worktrees | None = None
+    choice: ProjectChoice | None = None
     name: str = "worker"
     min_concurrency: int = 1
     max_concurrency: int = 1
@@ -123,30 +123,6 @@ class WorkerReporter(StatusReporter, Protocol):
 
         `fields` are additional keys for the JSON output.
         """
-
-
-def choose_project(
-    checkout: Checkout, overrides: Mapping[str, str], propose_commands: Callable[[], tuple[str, str]]
-) -> project.Project:
-    """Return the repository's remembered settings with `overrides` applied, and remember the result.
-
-    On the first run, the current branch becomes the target. Unless a check is passed then, `propose_commands` supplies
-    the setup and the check.
-    """
-    remembered = project.load(checkout.main)
-    if remembered:
-        settings = remembered
-    else:
-        if not checkout.branch or checkout.branch.startswith("claudebench/"):
-            raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
-        settings = project.Project(target=checkout.branch)
-        if "check" not in overrides:
-            setup, check = propose_commands()
-            overrides = {**overrides, "setup": setup, "check": check}
-    settings = msgspec.structs.replace(settings, **overrides)
-    if settings != remembered:
-        project.remember(checkout.main, settings)
-    return settings
 
 
 async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> bool:
@@ -250,24 +226,11 @@ async def _start_merge_queue(
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:
-        with reporter.progress(f"running {queue.project.check or 'git'}"):
-            series = await queue.verify()
-    except MergeQueuePaused as error:
-        if isinstance(error, TargetFails) and plan.repair_task is not None:
-            task_id = await choose_repair_task(client, plan.repair_task, queue.refs.target_name, error)
-            repair.begin(loop, task_id, error)
-            reporter.announce("repair", f"the check fails on {queue.refs.target_name} · {task_id} repairs it first")
-        else:
-            runner.pause(error)
-    except GitError as error:
-        raise SettingsError(str(error)) from None
-    else:
-        checked_branch = LANDED if series.commits else queue.project.target
-        reporter.announce("ready", _describe_start(series.check, checked_branch, plan.agent_names))
-    await runner.hooks.announce_start(worktrees.check_path)
-    try:
-        async with runner.lander.running():
-            yield loop
+        with hold_project_folder(queue.refs.state_dir, queue.project.directory):
+            await _run_first_check(runner, repair, loop, plan, reporter)
+            await runner.hooks.announce_start(worktrees.check_path)
+            async with runner.lander.running():
+                yield loop
     finally:
         # After a second stop signal, attempts are still closing their worktrees. They must not be left to
         # `asyncio.run`: it also cancels the internal task that starts a subprocess, and then waits for ever.
@@ -276,10 +239,39 @@ async def _start_merge_queue(
         await asyncio.gather(*attempts, return_exceptions=True)
 
 
-def _describe_start(check: CheckResult, branch: str, agent_names: Sequence[str]) -> str:
-    message = "no check: work lands unchecked"
+async def _run_first_check(
+    runner: MergeQueueRunner, repair: TargetRepair, loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter
+) -> None:
+    """Report that the merge queue is ready. If it is not, pause it or begin the target's repair."""
+    queue = runner.queue
+    if plan.choice:
+        queue.on_pass = plan.choice.save
+    try:
+        with reporter.progress(f"running {queue.project.check or 'git'}"):
+            series = await queue.verify(plan.choice.trial if plan.choice else None)
+    except TargetFails as error:
+        if plan.repair_task is None:
+            runner.pause(error)
+            if plan.choice:
+                plan.choice.explain_failure()
+        else:
+            task_id = await choose_repair_task(queue.client, plan.repair_task, queue.refs.target_name, error)
+            repair.begin(loop, task_id, error)
+            reporter.announce("repair", f"the check fails on {queue.refs.target_name} · {task_id} repairs it first")
+    except MergeQueuePaused as error:
+        runner.pause(error)
+    except GitError as error:
+        raise SettingsError(str(error)) from None
+    else:
+        branch = LANDED if series.commits else queue.project.target
+        reporter.announce("ready", _describe_start(series.check, branch, queue.project.directory, plan.agent_names))
+
+
+def _describe_start(check: CheckResult, branch: str, directory: str, agent_names: Sequence[str]) -> str:
+    folder = f" in {directory}/" if directory else ""
+    message = f"no check{folder}: work lands unchecked"
     if check.command:
-        message = f"the check passes on {branch} ({check.seconds:.0f} s)"
+        message = f"the check `{check.command}` passes{folder} on {branch} ({check.seconds:.0f} s)"
     if check.flaky_output:
         message += ", but only at the second try"
     if agent_names:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import sys
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -16,13 +15,13 @@ from claudebench.cli.caller import current_workspace
 from claudebench.cli.client import connect
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
+from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
-from claudebench.machine import project
 from claudebench.work.programs.program import Unguarded
-from claudebench.work.project import detection
-from claudebench.work.run import WorkerPlan, choose_project, run_worker
+from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -67,8 +66,12 @@ from_option = click.option(
 )
 @click.option("--agents", "concurrency", type=click.IntRange(1, 100), help="Number of agents at once [default: 1].")
 @click.option("--agent", "names", metavar="NAME", multiple=True, help="Use only this agent, such as codex. Repeatable.")
-@click.option("--setup", metavar="CMD", help="Command that prepares a new worktree. It is remembered.")
-@click.option("--check", metavar="CMD", help="Command that each change must pass, or '' for none. It is remembered.")
+@click.option("--setup", metavar="CMD", help="Command that prepares a new worktree. Saved once it has passed.")
+@click.option(
+    "--check",
+    metavar="CMD",
+    help="Command that each change must pass, '' for none, or `ask` to choose again. Saved once it has passed.",
+)
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
 @click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
 @click.option(
@@ -110,8 +113,9 @@ def work(
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     prefix = _worktree_prefix(client.workspace, agent_names)
-    worktrees = Worktrees(checkout, _project_settings(checkout, worker_options), prefix)
-    plan = _create_plan(worker_options, programs, agent_names, worktrees)
+    plan = _create_plan(worker_options, programs, agent_names)
+    choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs)
+    plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice)
     return _start(client, plan, json=worker_options.json)
 
 
@@ -161,7 +165,7 @@ def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file
     worker_options = WorkerOptions(**options)
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded([program], client.url)
-    plan = _create_plan(worker_options, programs, agent_names, worktrees=None)
+    plan = _create_plan(worker_options, programs, agent_names)
     return _start(client, plan, json=worker_options.json)
 
 
@@ -217,40 +221,28 @@ def _worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
     return f"{workspace or 'default'}-"
 
 
-def _project_settings(checkout: Checkout, options: WorkerOptions) -> project.Project:
-    """Return the repository's settings with the options applied, and warn about uncommitted changes."""
-    values = {"setup": options.setup, "check": options.check, "remote": options.remote}
-    overrides = {name: value for name, value in values.items() if value is not None}
-    settings = choose_project(checkout, overrides, partial(_propose_commands, checkout, options))
+def _choose_project(
+    checkout: Checkout, options: WorkerOptions, client: AsyncClient, programs: Sequence[Program]
+) -> ProjectChoice:
+    """Warn about uncommitted changes, and return the repository's settings for this run. This closes `client`."""
     if checkout.changes:
         output.print_note(f"agents begin at the last commit, without uncommitted changes ({checkout.changes} here)")
-    return settings
+    chooser = ProjectChooser(
+        checkout,
+        ProjectOptions(options.setup, options.check, options.remote, may_repair=options.repair is not None),
+        client=client,
+        programs=programs,
+        dialogue=TerminalDialogue(json=options.json),
+        reporter=WorkerDisplay(json=options.json),
+    )
+    try:
+        return asyncio.run(chooser.choose())
+    except asyncio.CancelledError:  # by a stop signal while an agent ran
+        raise click.Abort from None
 
 
-def _propose_commands(checkout: Checkout, options: WorkerOptions) -> tuple[str, str]:
-    """Return the setup and the check that the repository's files suggest. On a terminal, the user can enter others."""
-    proposal = detection.propose(checkout.top)
-    setup = proposal.setup if options.setup is None else options.setup
-    check = proposal.check
-    text = "No tests were found."
-    if check:
-        text = f"setup: {setup or 'none'} · check: {check} · found in {proposal.source}."
-    is_interactive = not options.json and sys.stdin.isatty() and sys.stderr.isatty()
-    if not is_interactive:
-        output.print_note(text)
-        return setup, check
-    if check and click.confirm(f"{text} Use them for {checkout.main.name}?", default=True, err=True):
-        return setup, check
-    ask = partial(click.prompt, default="", show_default=False, err=True)
-    check = ask("Command that each change must pass, such as `make test` (Enter for none)")
-    setup = ask("Command that prepares a new checkout, such as `npm ci` (Enter for none)")
-    return setup, check
-
-
-def _create_plan(
-    options: WorkerOptions, programs: Sequence[Program], agent_names: Sequence[str], worktrees: Worktrees | None
-) -> WorkerPlan:
-    """Validate the options and convert them to the worker's configuration. `worktrees` is None for `worker`."""
+def _create_plan(options: WorkerOptions, programs: Sequence[Program], agent_names: Sequence[str]) -> WorkerPlan:
+    """Validate the options and convert them to the worker's configuration."""
     if options.concurrency and (options.min_ or options.max_):
         raise SettingsError("use either --concurrency, or --min and --max")
     min_concurrency = options.concurrency or options.min_ or 1
@@ -260,7 +252,6 @@ def _create_plan(
     return WorkerPlan(
         programs=programs,
         agent_names=agent_names,
-        worktrees=worktrees,
         name=options.name,
         min_concurrency=min_concurrency,
         max_concurrency=max_concurrency,

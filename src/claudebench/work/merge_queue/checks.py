@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -22,6 +22,13 @@ RULES_VERSION = 2  # raise it when a pass must meet a new condition, so that ear
 FLAKY_BYTES_MAX = 2_000
 
 
+class CheckedCommit(NamedTuple):
+    """A commit, and the result of one run of the check on it."""
+
+    commit: str
+    result: CheckResult
+
+
 class TreeChecker:
     """Runs the check on commits, and keeps the results by tree.
 
@@ -36,6 +43,7 @@ class TreeChecker:
         self._on_check = on_check
         self._results = LocalNotes(state_dir / "checks", CheckResult)  # the latest for each digest
         self._failures: dict[str, list[CheckResult]] = {}  # by digest, since `forget_failures`
+        self.command = worktrees.project.check
         self.published_digest = ""  # what the server reports as passed, possibly on another machine
         self.usual_s = 0.0  # the duration of the latest check that has passed
 
@@ -91,12 +99,16 @@ class TreeChecker:
         self._failures.clear()
 
     async def _run(self, commit: str, description: str) -> CheckResult:
-        digest = await self.digest(commit)
         self._on_check(description)
         try:
             result = await self._worktrees.run_check(commit)
         finally:
             self._on_check("")
+        return await self.record(commit, result)
+
+    async def record(self, commit: str, result: CheckResult) -> CheckResult:
+        """Remember a run of the check. Return its result, marked as flaky if it is a pass after a failure."""
+        digest = await self.digest(commit)
         if result.has_failed:
             self._failures.setdefault(digest, []).append(result)
         else:

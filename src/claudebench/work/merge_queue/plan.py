@@ -124,9 +124,11 @@ class RebuildPlanner:
     async def _require_passing_target(self, target: str) -> None:
         result = await self._checks.decide_again(target, self._target_name)
         if result.has_failed:
+            step = "check" if result.command == self._checks.command else "setup"
             raise TargetFails(
-                f"The check `{result.command}` fails on {self._target_name} ({target[:12]}), without any new change. "
-                f"Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair",
+                f"The {step} `{result.command}` fails on {self._target_name} ({target[:12]}), without any new change. "
+                "Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair\n"
+                f"If the command is wrong, pass another --{step}, or choose again: claudebench work --check ask",
                 self._screening.screener.mask(result),  # it can become the description of a repair task
             )
 

@@ -35,9 +35,10 @@ from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
 from claudebench.work.screening.screener import ChangeScreener
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Collection, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.checks import CheckedCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
@@ -99,6 +100,7 @@ class MergeQueue:
         self._style: CommitStyle | None = None
         self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
+        self.on_pass: Callable[[CheckResult], None] = lambda _: None  # called before a series is published
         self._reporter = reporter
         self._reader = SeriesReader(self.git, self.refs, self.records)
         # Without this lock, a task that starts during a landing would find it unrecorded, and wait for a whole check.
@@ -129,14 +131,21 @@ class MergeQueue:
         view, series = await self._rebuild()
         return top_of(view.tips.target, series.commits)
 
-    async def verify(self) -> CheckedSeries:
-        """Make sure that work can land: commits can be signed, the branch can move, and the check passes now."""
+    async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
+        """Make sure that work can land: commits can be signed, the branch can move, and the check passes now.
+
+        `trial` is a check that has just run. It counts as the first try on its commit.
+        """
+        if trial:
+            await self.checks.record(trial.commit, trial.result)
         await self.refs.require_not_checked_out()
         view = await self.read()
         await self.replayer.write_empty(view.tips.target)
         plan = await self.planner.plan(view)
         commits = await self.replayer.write(view.tips.target, plan.steps)
-        await self.checks.decide_again(top_of(view.tips.target, commits), self.planner.describe(view, commits))
+        top = top_of(view.tips.target, commits)
+        if not trial or trial.commit != top:
+            await self.checks.decide_again(top, self.planner.describe(view, commits))
         return await self.rebuild()
 
     async def foresee_drop(self, view: SeriesView, change_ids: Collection[str]) -> list[ChangeRemoval]:
@@ -210,6 +219,7 @@ class MergeQueue:
             PushRefused: the remote has declined the commits.
             Stale: someone else has moved the branch or begun a rebuild.
         """
+        self.on_pass(series.check)
         agents = {claim["id"]: agent for claim, agent in new}
         changes = view.group(series.commits).values()
         landings = await asyncio.gather(

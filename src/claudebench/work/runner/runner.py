@@ -15,7 +15,7 @@ from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.batches import BatchLander
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, CodeChange, TaskStage, list_names
+from claudebench.work.model import LANDED, CodeChange, TaskStage, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.rounds import TaskRounds
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
 REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
-OUTPUT_LINES_SHOWN = 15
 
 
 class MergeQueueRunner:
@@ -98,8 +97,7 @@ class MergeQueueRunner:
         else:
             reason = error.reason
             output = error.check.output if error.check else ""
-        lines = [f"  | {line}" for line in output.splitlines()[-OUTPUT_LINES_SHOWN:]]
-        self.programs.pool.pause_queue(self.queue.screener.mask("\n".join([reason, *lines])), self._wait_for_repair)
+        self.programs.pool.pause_queue(self.queue.screener.mask(quote_output(reason, output)), self._wait_for_repair)
 
     async def _wait_for_repair(self) -> None:
         """Return when the merge queue works again."""

@@ -497,6 +497,20 @@ class Worktrees:
             return await check_commit(files, self.project, commit)
 
     @asynccontextmanager
+    async def scratch(self, commit: str) -> AsyncIterator[WorktreeDirectory]:
+        """Yield a worktree at a commit, without running the setup. It is deleted afterwards, whatever it contains."""
+        async with self._lock("scratch", branch="", created_at="") as files:
+            if not files:
+                raise GitError(f"{self._worktrees_dir / 'scratch'} is needed for the agent; move it away")
+            try:
+                await files.delete()  # a killed worker may have left it
+                await files.move_to(commit, base=commit)
+                yield files
+            finally:
+                await files.delete()
+                files.save(base="")
+
+    @asynccontextmanager
     async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
         """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user.
 

@@ -1,0 +1,255 @@
+"""Chooses the setup and the check when `claudebench work` starts, and saves them once they have passed.
+
+The sources are, in order: the options, the team's `claudebench.toml`, the saved commands, and a search (`search.py`).
+Somebody has chosen the first three, so they go straight to the merge queue, which pauses if they fail.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import asdict, replace
+
+from claudebench.errors import SettingsError
+from claudebench.machine.project import Project, load, remember
+from claudebench.machine.repository import PROJECT_FILE
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.checks import CheckedCommit
+from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import list_names
+from claudebench.work.project.agent_help import AgentHelp
+from claudebench.work.project.check_output import warn_of_missing_tests
+from claudebench.work.project.commands import ProjectCommands, read_team_commands
+from claudebench.work.project.detection import find_project_directory
+from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.project.search import CommandSearch, confirm_commands
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.model import CheckResult
+    from claudebench.work.programs.program import Program
+    from claudebench.work.project.agent_help import HelpReporter
+    from claudebench.work.project.dialogue import ProjectDialogue
+    from claudebench.work.worktrees.checkout import Checkout
+
+ASK = "ask"
+"""The value of `--check` that starts the choice again."""
+CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
+
+
+class ProjectOptions(NamedTuple):
+    """The options of `claudebench work` that affect the choice. None means that an option was not passed."""
+
+    setup: str | None = None
+    check: str | None = None
+    remote: str | None = None
+    may_repair: bool = False
+
+
+@dataclass(slots=True)
+class ProjectChoice:
+    """The settings for a run, which may differ from the `saved` ones. `trial` is the check that has just run, if any."""
+
+    checkout: Checkout
+    dialogue: ProjectDialogue
+    project: Project
+    saved: Project | None
+    trial: CheckedCommit | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the commands have yet to pass for the first time."""
+        if not self.saved or not self.saved.verified:
+            return True
+        return ProjectCommands.of(self.saved) != ProjectCommands.of(self.project)
+
+    def save(self, result: CheckResult) -> None:
+        """Save the settings, whose check has passed with this result. Further calls do nothing."""
+        verified = replace(self.project, verified=True)
+        if verified == self.saved:
+            return
+        remember(self.checkout.main, verified)
+        if self.is_new and verified.check:
+            warning = warn_of_missing_tests(result.output)
+            if warning and not self.trial:  # a trial has shown its own warning
+                self.dialogue.show(warning)
+            self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
+            is_first_save = not self.saved or not self.saved.verified
+            if is_first_save and not verified.team_digest:
+                self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
+        self.saved = verified
+
+    def explain_failure(self) -> None:
+        """After a failure on the target, point out that new commands may themselves be the cause."""
+        if self.is_new:
+            options = ProjectCommands.of(self.project).options
+            self.dialogue.show(
+                f"These commands have no recorded pass, so they may be wrong. Until they pass, name them: {options}"
+            )
+
+
+class ProjectChooser:
+    """Makes the choice for one start of `claudebench work`. `programs` can help with a search."""
+
+    def __init__(
+        self,
+        checkout: Checkout,
+        options: ProjectOptions,
+        *,
+        client: AsyncClient,
+        programs: Sequence[Program],
+        dialogue: ProjectDialogue,
+        reporter: HelpReporter,
+    ) -> None:
+        self._checkout = checkout
+        self._options = options
+        self._client = client
+        self._dialogue = dialogue
+        self._agent = AgentHelp(client, programs, reporter)
+        self._saved = load(checkout.main)
+        self._directory = find_project_directory(checkout.top, checkout.subdirectory)
+        self._project = self._saved or _new_project(checkout)
+        if options.remote is not None:
+            self._project = replace(self._project, remote=options.remote)
+        self._queue = MergeQueue(Worktrees(checkout, self._project), client, reporter)  # only for reading
+
+    async def choose(self) -> ProjectChoice:
+        """Return the settings for this run, and close the client.
+
+        Raises:
+            SettingsError: the choice needs a terminal, or the clone is in use for another folder.
+        """
+        if self._options.check == ASK and not self._dialogue.is_interactive:
+            raise SettingsError(f"--check {ASK} needs a terminal, and no --json. Pass --setup CMD and --check CMD")
+        try:
+            async with self._client:
+                return await self._choose()
+        except (GitError, MergeQueuePaused) as error:
+            raise SettingsError(str(error)) from None
+
+    async def _choose(self) -> ProjectChoice:
+        team = await self._read_team_commands()
+        commands = self._from_options(team) or self._from_team(team) or self._from_saved()
+        directory = commands.directory if commands else self._directory
+        self._project = replace(self._project, directory=directory)
+        with hold_project_folder(self._queue.refs.state_dir, directory):
+            await self._leave_saved_folder()
+            if not commands:
+                return await self._search()
+            choice = self._create_choice(self._with_setup_option(commands))
+            if choice.is_new and choice.project.setup and not choice.project.check:
+                await self._require_passing_setup(ProjectCommands.of(choice.project))
+            return choice
+
+    async def _read_team_commands(self) -> ProjectCommands | None:
+        """Return the target's commands, unless the worker was started in another project than theirs."""
+        try:
+            team = await read_team_commands(self._checkout.git, await self._read_target())
+        except MergeQueuePaused:  # the target is missing, which the merge queue reports
+            return None
+        except SettingsError:
+            if self._options.check is None:
+                raise
+            return None
+        if team and self._directory and not PurePosixPath(self._directory).is_relative_to(team.directory):
+            return None
+        return team
+
+    def _from_options(self, team: ProjectCommands | None) -> ProjectCommands | None:
+        check = self._options.check
+        if check is None or check == ASK:
+            return None
+        setup = self._saved.setup if self._saved and self._saved.directory == self._directory else ""
+        commands = self._with_setup_option(ProjectCommands(setup=setup, check=check.strip(), directory=self._directory))
+        if team and commands.options == team.options:  # typing them confirms them
+            self._project = replace(self._project, team_digest=team.digest)
+            return team
+        return commands
+
+    def _from_team(self, team: ProjectCommands | None) -> ProjectCommands | None:
+        if not team:
+            return None
+        was_answered = self._project.team_digest == team.digest
+        self._project = replace(self._project, team_digest=team.digest)
+        commands = self._with_setup_option(team)
+        if self._saved and self._saved.verified and self._options.check != ASK:
+            if ProjectCommands.of(self._saved) in {team, commands}:
+                return commands
+            if was_answered and self._from_saved():
+                self._dialogue.show(f"Your own commands are used instead of {PROJECT_FILE}. {CHOOSE_AGAIN}")
+                return None
+        heading = f"{PROJECT_FILE} on {self._queue.refs.target_name} has commands that need your confirmation"
+        if not self._dialogue.is_interactive:
+            raise SettingsError(f"{heading}. Read them, and to confirm them, type: claudebench work {team.options}")
+        return commands if confirm_commands(self._dialogue, heading, commands) else None
+
+    def _from_saved(self) -> ProjectCommands | None:
+        saved = self._saved
+        if not saved or saved.directory != self._directory or self._options.check == ASK:
+            return None
+        if not saved.check and not saved.verified:  # earlier versions saved this whenever they found no tests
+            return None
+        return ProjectCommands.of(saved)
+
+    async def _search(self) -> ProjectChoice:
+        target = await self._read_target()
+        if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
+            raise SettingsError(f"{self._directory}/ is not on {self._queue.refs.target_name}. Commit it first")
+        search = CommandSearch(self._checkout, self._project, target, self._dialogue, self._agent)
+        may_repair = self._options.may_repair and self._options.check != ASK
+        trial = await search.run(self._options.setup, may_repair=may_repair)
+        choice = self._create_choice(trial.commands)
+        if trial.commands.check:
+            choice.trial = CheckedCommit(target, trial.result)
+        if not trial.result.has_failed:
+            choice.save(trial.result)
+        return choice
+
+    async def _require_passing_setup(self, commands: ProjectCommands) -> None:
+        """Try a setup that comes without a check. The merge queue would save it without running it."""
+        search = CommandSearch(self._checkout, self._project, await self._read_target(), self._dialogue, self._agent)
+        trial = await search.try_commands(commands)
+        if trial.result.has_failed:
+            raise SettingsError("the setup failed, and is not saved. Repair it, or pass another --setup")
+
+    async def _leave_saved_folder(self) -> None:
+        """Report a switch to another project's folder. Refuse it while changes still need the saved check."""
+        saved = self._saved
+        if not saved or not saved.check or saved.directory == self._project.directory:
+            return
+        old = _name_folder(saved.directory)
+        new = _name_folder(self._project.directory)
+        view = await self._queue.read(strict=False)
+        if names := [change.name for change in view.changes.values()]:
+            raise SettingsError(
+                f"this clone has unmerged work for {old} ({list_names(names)}), which needs that folder's check. "
+                f"Start there, use another clone for {new}, or first merge or drop the work: claudebench review"
+            )
+        options = ProjectCommands.of(saved).options
+        self._dialogue.show(f"The saved commands are for {old} ({options}). Commands that pass in {new} replace them.")
+
+    async def _read_target(self) -> str:
+        tips = await self._queue.refs.read(strict=False)
+        return tips.target
+
+    def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:
+        return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
+
+    def _create_choice(self, commands: ProjectCommands) -> ProjectChoice:
+        return ProjectChoice(self._checkout, self._dialogue, replace(self._project, **asdict(commands)), self._saved)
+
+
+def _new_project(checkout: Checkout) -> Project:
+    if not checkout.branch or checkout.branch.startswith("claudebench/"):
+        raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
+    return Project(target=checkout.branch)
+
+
+def _name_folder(directory: str) -> str:
+    return f"{directory}/" if directory else "the top directory"

@@ -1,0 +1,42 @@
+"""What the choice of a setup and a check needs from a user interface."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from contextlib import AbstractContextManager
+
+
+class NextStep(StrEnum):
+    """What the user can do after a trial run. The value is the key that selects it."""
+
+    USE = "u"
+    ASK_AGENT = "a"
+    TYPE = "t"
+
+
+class ProjectDialogue(Protocol):
+    """Shows text and, only if `is_interactive`, asks questions. A question raises if the user interrupts it."""
+
+    is_interactive: bool
+
+    def show(self, text: str) -> None:
+        """Show a text in full. Nothing is masked, because it can contain commands to confirm."""
+
+    def show_output(self, text: str) -> None:
+        """Show text that a program has printed, with secrets masked."""
+
+    def progress(self, description: str) -> AbstractContextManager[object]:
+        """Show that a slow step runs during the block."""
+
+    def confirm(self, question: str) -> bool:
+        """Ask for an explicit yes or no."""
+
+    def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
+        """Ask for one of the steps, each of which has a description."""
+
+    def ask(self, question: str) -> str:
+        """Ask for a line of text, which may be empty."""
