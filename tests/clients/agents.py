@@ -164,7 +164,8 @@ class User:
         """Run a worker that starts an agent for each task, until no task is left. `variables` are for the agent."""
         with ScriptedApi(steps) as api:
             command = self._command(agent, api, f"{AGENTS[agent].once} {{text}}")
-            words = (subcommand, "--until-empty", "--timeout", "2m", "--", *command)
+            no_check = ("--check", "") if subcommand == "work" else ()
+            words = (subcommand, *no_check, "--until-empty", "--timeout", "2m", "--", *command)
             await self.claudebench(*words, **self._variables(agent, api), **variables)
             return api
 

@@ -105,7 +105,7 @@ async def test_a_confined_command_cannot_become_the_operator(user: User, server:
     await user.claudebench("task", "create", "Build it")
 
     with ScriptedApi([shell(CLAUDE, f"sh {user.home}/build.sh")]) as api:
-        async with user.start_preset(CLAUDE, api) as session:
+        async with user.start_preset(CLAUDE, api, "--check", "") as session:
             await session.process.communicate()
 
     assert is_confined(api.results[0])

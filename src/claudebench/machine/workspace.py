@@ -294,7 +294,5 @@ def _read_project_file(path: str) -> tuple[str, tuple[str, ...]]:
     ignored = ", ".join(name[:40] for name in islice(settings, NAMES_SHOWN))
     more = f" and {len(settings) - NAMES_SHOWN} more" if len(settings) > NAMES_SHOWN else ""
     user_file = names_file().with_name("config.toml")
-    note = (
-        f"ignored in {path}: {ignored}{more}; a project sets workspace and [work], your settings belong in {user_file}"
-    )
+    note = f"ignored in {path}: {ignored}{more}; a project sets only workspace and [work]; put the rest in {user_file}"
     return workspace, (note,)

@@ -263,8 +263,10 @@ async def test_the_commands_are_confirmed_once(backlog: Backlog) -> None:
     shown = bytearray()
     asyncio.get_running_loop().add_reader(screen, lambda: shown.extend(os.read(screen, 4096)))
     try:
-        await eventually(lambda: b"check: make test \xc2\xb7 found in Makefile. Use them for shop?" in shown)
-        os.write(screen, b"n\ntest -e list\n\n")
+        await eventually(lambda: b"What next? [a]" in shown)
+        os.write(screen, b"t\n\ntest -e list\n")
+        await eventually(lambda: shown.count(b"What next?") == 2)
+        os.write(screen, b"u\n")
         assert await process.wait() == 0
     finally:
         asyncio.get_running_loop().remove_reader(screen)

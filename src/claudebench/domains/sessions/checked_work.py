@@ -123,22 +123,29 @@ def _inspect(top: str, leased: dict[str, float], commands: Sequence[EndedCommand
                 result["commit"] = commits.repository.head().decode()
     if not result["files"]:
         return {}, ""
+    folder = top
     with suppress(SettingsError):
         repository = find_repository(top)
         main = Path(repository.path if repository else top)
-        check = (project.load(main) or detection.propose(main)).check
+        saved = project.load(main)
+        # The check of a monorepo's folder proves nothing about files outside it.
+        if saved and all(Path(path).is_relative_to(saved.directory) for path in result["files"]):
+            check = saved.check
+            folder = str(Path(top, saved.directory))
+        else:
+            check = detection.propose(main).check
     if not check:
         return result, ""
-    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, top))
+    check_runs = (command for command in reversed(commands) if is_check(command.line, command.folder, check, folder))
     run = next(check_runs, None)
     if run and run.has_passed and not any(_has_changed(Path(top, path), run) for path in result["files"]):
         return result | {"check": "passed"}, ""
-    if not Path(top, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
+    if not Path(folder, ".venv").exists():  # the setup makes it, but only in the worktrees of workers
         check = check.replace(".venv/bin/python ", "python3 ")
         if ACTIVATE in check:
             check = check.replace(f"{ACTIVATE} && ", "").replace("python -m ", "python3 -m ")
     # PROOF prints a line on success: Codex reports no exit code.
-    return result, f"cd {shlex.quote(top)} && {check}{PROOF}"
+    return result, f"cd {shlex.quote(folder)} && {check}{PROOF}"
 
 
 def _has_changed(file: Path, run: EndedCommand) -> bool:

@@ -48,7 +48,7 @@ class TreeChecker:
         self.usual_s = 0.0  # the duration of the latest check that has passed
 
     async def digest(self, commit: str) -> str:
-        """Return a digest of a commit's tree, the setup and the check."""
+        """Return a digest of a commit's tree, the setup, the check and their folder."""
         project = self._worktrees.project
         tree = await self._replayer.tree_of(commit)
         inputs = (RULES_VERSION, tree, project.setup, project.check, project.directory)

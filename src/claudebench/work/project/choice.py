@@ -54,7 +54,7 @@ class ProjectOptions(NamedTuple):
 
 @dataclass(slots=True)
 class ProjectChoice:
-    """The settings for a run, which may differ from the `saved` ones. `trial` is the check that has just run, if any."""
+    """The settings for a run, which may differ from the `saved` ones. `trial` is a check that has just run."""
 
     checkout: Checkout
     dialogue: ProjectDialogue
@@ -113,7 +113,7 @@ class ProjectChooser:
         self._dialogue = dialogue
         self._agent = AgentHelp(client, programs, reporter)
         self._saved = load(checkout.main)
-        self._directory = find_project_directory(checkout.top, checkout.subdirectory)
+        self._directory = _find_directory(checkout, self._saved)
         self._project = self._saved or _new_project(checkout)
         if options.remote is not None:
             self._project = replace(self._project, remote=options.remote)
@@ -148,7 +148,7 @@ class ProjectChooser:
             return choice
 
     async def _read_team_commands(self) -> ProjectCommands | None:
-        """Return the target's commands, unless the worker was started in another project than theirs."""
+        """Return the target's commands, unless the worker was started in a folder outside theirs."""
         try:
             team = await read_team_commands(self._checkout.git, await self._read_target())
         except MergeQueuePaused:  # the target is missing, which the merge queue reports
@@ -157,7 +157,8 @@ class ProjectChooser:
             if self._options.check is None:
                 raise
             return None
-        if team and self._directory and not PurePosixPath(self._directory).is_relative_to(team.directory):
+        started_in = self._checkout.subdirectory
+        if team and started_in and not _is_within(started_in, team.directory):
             return None
         return team
 
@@ -249,6 +250,18 @@ def _new_project(checkout: Checkout) -> Project:
     if not checkout.branch or checkout.branch.startswith("claudebench/"):
         raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
     return Project(target=checkout.branch)
+
+
+def _find_directory(checkout: Checkout, saved: Project | None) -> str:
+    """Return the innermost project folder around the working directory. A saved one counts without being detected."""
+    detected = find_project_directory(checkout.top, checkout.subdirectory.rstrip("/"))
+    if saved and _is_within(checkout.subdirectory, saved.directory):
+        return max(detected, saved.directory, key=len)
+    return detected
+
+
+def _is_within(path: str, directory: str) -> bool:
+    return PurePosixPath(path).is_relative_to(directory)
 
 
 def _name_folder(directory: str) -> str:

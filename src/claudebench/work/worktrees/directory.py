@@ -315,7 +315,7 @@ class WorktreeDirectory:
         possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
         possible_secrets.update(self.record.included)
         self.save(setup="", task_files=task_files, included=sorted(possible_secrets))
-        await asyncio.to_thread(self._copy_from_checkout, included)
+        await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
             with private_settings(self.git_dir, self.checkout.common_dir):
@@ -331,7 +331,7 @@ class WorktreeDirectory:
             stale = [path for path in stale if self.has_markers(path)]
         self.save(setup=digest, task_files=None, setup_files=setup_files, stale_manifests=stale)
 
-    def _copy_from_checkout(self, names: list[str]) -> None:
+    def copy_from_checkout(self, names: list[str]) -> None:
         """Copy files from the user's checkout. Never overwrite the task's work, or write through a symbolic link."""
         task_files = self.record.task_files or []
         for name in names:

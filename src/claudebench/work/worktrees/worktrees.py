@@ -505,6 +505,7 @@ class Worktrees:
             try:
                 await files.delete()  # a killed worker may have left it
                 await files.move_to(commit, base=commit)
+                await asyncio.to_thread(files.copy_from_checkout, await self.checkout.included_files())
                 yield files
             finally:
                 await files.delete()

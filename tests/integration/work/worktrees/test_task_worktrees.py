@@ -502,7 +502,7 @@ async def test_a_task_shows_the_worktree_that_stays(shop: Path, shared: Server, 
     """It stays after a failure with changes, and after a landing without the only copy of a file, which is named."""
     for text in ("touch new; exit 1", "exit 1", "touch new", "touch other; mkdir reports; touch reports/audit.md"):
         await asking.call("task.create", text=text, maxAttempts=1)
-    options = ("--until-empty", "--url", shared.url, "--workspace", asking.path.split("/")[2])
+    options = ("--until-empty", "--check", "", "--url", shared.url, "--workspace", asking.path.split("/")[2])
     home = {"HOME": str(shop.parent), "XDG_CONFIG_HOME": str(shop.parent / "config")}
 
     done = await run_command(shop, "work", *options, "sh", "-c", 'eval "$1"', "sh", "{text}", environment=home)

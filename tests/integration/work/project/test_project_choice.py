@@ -1,0 +1,259 @@
+"""How `claudebench work` chooses, confirms and saves the setup and the check."""
+
+from __future__ import annotations
+
+import json
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.integration.repositories import commit_files, git
+
+from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.client.async_client import AsyncClient
+from claudebench.errors import SettingsError
+from claudebench.machine.project import Project, load, remember
+from claudebench.work.programs.program import Program
+from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.project.dialogue import NextStep
+from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.run import WorkerPlan, run_worker
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from tests.integration.work.backlog import Backlog
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+PASSING = "test:\n\t@echo run >> ~/checks; echo 3 passed\n"
+FAILING = "test:\n\t@echo run >> ~/checks; cat generated\n"
+ENTER = ""
+
+
+class ScriptedUser:
+    """Starts workers, and is their `ProjectDialogue`. Without answers, there is no terminal."""
+
+    def __init__(self, backlog: Backlog) -> None:
+        self.backlog = backlog
+        self.program = Program(backlog.program[1:])
+        self.is_interactive = False
+        self.screen = ""
+        self._answers: list[str] = []
+
+    async def start(self, *answers: str, folder: str = "", **options: Any) -> ProjectChoice:
+        """Choose the commands."""
+        self._answers = list(answers)
+        self.is_interactive = bool(answers)
+        self.screen = ""
+        chooser = ProjectChooser(
+            await open_checkout(self.backlog.shop / folder),
+            ProjectOptions(**options),
+            client=self._connect(),
+            programs=[self.program],
+            dialogue=self,
+            reporter=WorkerDisplay(json=False),
+        )
+        choice = await chooser.choose()
+        assert not self._answers
+        return choice
+
+    async def work(self, *answers: str, repair: str | None = None, **options: Any) -> None:
+        """Choose the commands, and run all tasks."""
+        choice = await self.start(*answers, may_repair=repair is not None, **options)
+        worktrees = Worktrees(choice.checkout, choice.project)
+        plan = WorkerPlan(
+            programs=[self.program], worktrees=worktrees, choice=choice, repair_task=repair, until_empty=True
+        )
+        await run_worker(self._connect(), plan, WorkerDisplay(json=False))
+
+    def _connect(self) -> AsyncClient:
+        return AsyncClient(self.backlog.address[1], workspace=self.backlog.address[-1])
+
+    @property
+    def saved_check(self) -> str | None:
+        """The check in `projects.toml`, or None if nothing is saved."""
+        saved = load(self.backlog.shop)
+        return saved.check if saved else None
+
+    def show(self, text: str) -> None:
+        """Add text to the screen."""
+        self.screen += f"{text}\n"
+
+    show_output = show
+
+    def progress(self, description: str) -> nullcontext[str]:
+        """Show no progress."""
+        return nullcontext(description)
+
+    def ask(self, question: str) -> str:
+        """Give the next answer, or press Ctrl-D."""
+        self.show(question)
+        if not self._answers:
+            raise EOFError
+        return self._answers.pop(0)
+
+    def confirm(self, question: str) -> bool:
+        """Answer yes or no."""
+        return self.ask(question) == "y"
+
+    def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
+        """Answer with a key or with Enter."""
+        return NextStep(self.ask("\n".join(steps.values())) or default)
+
+
+@pytest.fixture
+def user(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> ScriptedUser:
+    for name, value in backlog.variables.items():
+        monkeypatch.setenv(name, value)
+    return ScriptedUser(backlog)
+
+
+def team_file(**fields: str) -> dict[str, str]:
+    lines = [f"{name} = {json.dumps(value)}" for name, value in fields.items()]
+    return {"claudebench.toml": "\n".join(["[work]", *lines])}
+
+
+def proposing(**fields: str) -> str:
+    return f"printf %s '{json.dumps(fields)}' > proposed-commands.json"
+
+
+async def test_a_passing_guess_runs_once(user: ScriptedUser, backlog: Backlog) -> None:
+    """It is saved without a terminal, and its trial is the merge queue's first check."""
+    commit_files(backlog.shop, {"Makefile": PASSING})
+    await user.work()
+
+    assert (user.saved_check, (backlog.home / "checks").read_text()) == ("make test", "run\n")
+    assert user.screen.count("claudebench.toml") == 1
+    assert "Warning" not in user.screen
+
+
+async def test_a_failing_guess_is_saved_only_after_a_repair(user: ScriptedUser, backlog: Backlog) -> None:
+    """Until then it runs once for each start, and the failure names the step and the options."""
+    commit_files(backlog.shop, {"Makefile": FAILING})
+    with pytest.raises(SettingsError, match=r"only a guess.*--check"):
+        await user.start()
+    assert "The check failed.\n  | cat: generated" in user.screen
+    with pytest.raises(SettingsError):
+        await user.start(setup="false")
+    assert "The setup failed." in user.screen
+    assert (load(backlog.shop), (backlog.home / "checks").read_text()) == (None, "run\n")
+
+    await backlog.add("touch generated")
+    await user.work(repair="t-1")
+    assert (user.saved_check, backlog.landed) == ("make test", ["t-1"])
+
+
+async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
+    """An empty check that an earlier version saved is no such choice."""
+    remember(backlog.shop, Project(target="main"))
+    with pytest.raises(SettingsError, match="--check ''"):
+        await user.start()
+
+    await user.work(check="")
+    assert (await user.start()).project.check == ""
+
+
+async def test_good_commands_outlast_mistakes(user: ScriptedUser, capsys: pytest.CaptureFixture[str]) -> None:
+    """Neither a typo nor an interrupted dialogue replaces them."""
+    await user.work(check="true")
+    assert "no sign of tests" in user.screen
+    saved = load(user.backlog.shop)
+
+    await user.work(check="ture")
+    await user.work(setup="ture")
+    with pytest.raises(SettingsError, match="setup failed"):
+        await user.work(setup="ture", check="")
+    with pytest.raises(EOFError):
+        await user.start("t", ENTER, "echo 1 passed", check="ask")
+
+    assert load(user.backlog.shop) == saved
+    assert "The setup `ture` fails" in capsys.readouterr().out
+
+
+async def test_team_commands_need_one_answer_for_each_version(user: ScriptedUser, backlog: Backlog) -> None:
+    """They are read from the target, and never run unconfirmed."""
+    commit_files(backlog.shop, team_file(check="true"))
+    await user.work("y")
+    git(backlog.shop, "switch", "-c", "other")
+    commit_files(backlog.shop, team_file(check="touch ~/ran"))
+    assert (await user.start()).project.check == "true"
+
+    git(backlog.shop, "branch", "-f", "main")
+    with pytest.raises(SettingsError, match="--setup '' --check 'touch ~/ran'"):
+        await user.start()
+    await user.work("n")
+    assert (await user.start()).project.check == "true"
+    assert not (backlog.home / "ran").exists()
+
+    commit_files(backlog.shop, {"api/file": "", **team_file(check="echo", directory="./api/")})
+    git(backlog.shop, "branch", "-f", "main")
+    await user.work(check="echo")
+    assert (await user.start()).project.directory == "api"
+
+
+async def test_a_deceptive_team_file_is_refused(user: ScriptedUser, backlog: Backlog) -> None:
+    """A command that the screen would hide, or a folder that is none of the repository's, is never offered."""
+    files = [team_file(check=check) for check in ("a\rb", "a\u202eb", "a\u3164", "a" + " " * 900)]
+    files += [team_file(check="true", directory=directory) for directory in ("../other", "list")]
+    for file in files:
+        commit_files(backlog.shop, file)
+        with pytest.raises(SettingsError, match="cannot be used"):
+            await user.start("y")
+
+
+async def test_an_agent_improves_on_each_failure(user: ScriptedUser, backlog: Backlog) -> None:
+    """It gets the failed commands' output, and leaves no task, branch or worktree."""
+    commit_files(backlog.shop, {"Makefile": FAILING})
+    await backlog.add("touch new")
+    first = proposing(check="echo $((6 * 7))-errors; false")
+    second = proposing(setup="echo 2 passed > generated", check="make test")
+    script = f"touch litter; case $(cat) in *42-errors*) {second};; *'cat: generated'*) {first};; esac"
+    user.program = Program(["sh", "-c", script])
+
+    await user.start(ENTER, "y", ENTER, "y", ENTER)
+
+    tasks = (await backlog.client.call("task.list"))["tasks"]
+    assert [(task["id"], task["status"]) for task in tasks] == [("t-1", "pending")]
+    assert user.saved_check == "make test"
+    assert git(backlog.shop, "branch") == "* main"
+    assert not (backlog.home / "shop.worktrees/scratch").exists()
+
+
+async def test_a_declined_proposal_never_runs(user: ScriptedUser, backlog: Backlog) -> None:
+    """The user sees it first."""
+    user.program = Program(["sh", "-c", proposing(check="touch ~/ran")])
+    with pytest.raises(EOFError):
+        await user.start("a", "n")
+
+    assert "check: touch ~/ran" in user.screen
+    assert not (backlog.home / "ran").exists()
+
+
+async def test_the_agent_has_a_time_limit(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is stopped, and a committed answer is not taken for its own."""
+    monkeypatch.setattr("claudebench.work.project.agent_help.TIME_LIMIT_S", 0.1)
+    commit_files(user.backlog.shop, {"proposed-commands.json": '{"check": "true"}'})
+    user.program = Program(["sleep", "600"])
+    with pytest.raises(EOFError):
+        await user.start("a")
+
+    assert "no usable commands: the time limit" in user.screen
+
+
+async def test_a_clone_has_one_project_at_a_time(user: ScriptedUser, backlog: Backlog) -> None:
+    """Another folder gets its own commands, once the first has neither unmerged work nor a worker."""
+    commit_files(backlog.shop, {"backend/Makefile": PASSING, "frontend/Makefile": FAILING})
+    await backlog.add("touch new")
+    await user.work(folder="backend", check="true")
+    with pytest.raises(SettingsError, match=r"unmerged work for backend/ \(t-1\)"):
+        await user.start(folder="frontend", check="false")
+
+    git(backlog.shop, "merge", "claudebench/landed")
+    running_worker = hold_project_folder(backlog.shop / ".git/claudebench-landing", "backend")
+    with running_worker, pytest.raises(SettingsError, match="another folder"):
+        await user.start(folder="frontend")
+    with pytest.raises(SettingsError, match="only a guess"):
+        await user.start(folder="frontend")
+    assert (await user.start(folder="backend")).project.check == "true"
