@@ -196,6 +196,16 @@ async def test_a_broken_hook_is_not_blamed_on_the_change(shop: Path, hook: str, 
             await run_hooks(worktree)
 
 
+async def test_message_rules_of_the_target_apply(shop: Path) -> None:
+    """A message must pass a rule that is only for the target, unless that rule forbids every commit."""
+    install(shop, COMMIT_MSG, '[ "$(git branch --show-current)" != main ] || grep ^fix: $1')
+    async with task(shop) as worktree:
+        with pytest.raises(CommitRefused):
+            await run_hooks(worktree)
+        install(shop, COMMIT_MSG, '[ "$(git branch --show-current)" != main ]')
+        assert (await run_hooks(worktree)).message == MESSAGE
+
+
 async def test_hooks_work_in_a_shallow_sha256_clone(tmp_path: Path) -> None:
     """The private repository has the user's object format and history limit."""
     commit = "git -C origin -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m x"

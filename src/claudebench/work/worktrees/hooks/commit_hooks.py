@@ -85,7 +85,7 @@ class CommitHooks:
             timeout_s=self._project.timeout_s,
             on_output=on_output,
         )
-        staged = StagedCommit(repository, snapshot)
+        staged = StagedCommit(repository, snapshot, self._project.target)
         await save_checkpoint(files, snapshot.commit)
         try:
             await staged.stage(hooks)

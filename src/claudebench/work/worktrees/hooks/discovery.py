@@ -23,6 +23,7 @@ MANAGER_FILES = re.compile(
     r"|\.(lintstaged|commitlint)rc[^/]*|(husky|lint-staged|commitlint)\.config\.\w+)$"
 )
 """The files that decide what a hook manager runs."""
+LEFTHOOK_FILES = ("lefthook*.*", ".lefthook*.*", ".config/lefthook*.*")
 PACKAGE_KEYS = ("husky", "simple-git-hooks", "lint-staged", "nano-staged", "commitlint")
 OFF_SWITCHES = {
     "husky": ("HUSKY=0", "HUSKY_SKIP_HOOKS=1"),
@@ -42,6 +43,7 @@ class CommitHook(NamedTuple):
         command: a shell command for the top of a worktree. `$1` is the file with the commit message.
         programs: if the hook is not installed, the programs of which it needs one.
         scripts: the hook's own files or directories, relative to the checkout.
+        definition: the text of its script or configuration, if that can limit it to some branches.
     """
 
     name: str
@@ -49,6 +51,7 @@ class CommitHook(NamedTuple):
     command: str
     programs: tuple[str, ...] = ()
     scripts: tuple[str, ...] = ()
+    definition: str = ""
 
     @property
     def title(self) -> str:
@@ -108,7 +111,9 @@ def _find_installed(checkout: Checkout, directory: Path, name: str) -> CommitHoo
         source = folder or str(directory)
     paths = (folder, path_in_checkout(checkout, file))
     scripts = tuple(path for path in paths if path not in {"", "."} and not path.startswith(".git/"))
-    return CommitHook(name, source, f'{shlex.quote(f"{source}/{name}")} "$@"', scripts=scripts)
+    program = shlex.quote(f"{source}/{name}")
+    definition = _read_settings(directory, name) + _read_settings(checkout.top, *LEFTHOOK_FILES)
+    return CommitHook(name, source, f'{program} "$@"', scripts=scripts, definition=definition)
 
 
 def _find_configured(top: Path, name: str) -> CommitHook | None:
@@ -125,14 +130,14 @@ def _find_husky_script(top: Path, folder: str, name: str) -> CommitHook | None:
     create_helper = f"mkdir -p {helpers}; : >> {helpers}/husky.sh"
     script = shlex.quote(f"{folder}/{name}")
     command = f'{create_helper}; {HUSKY_INIT}; [ "$HUSKY" = 0 ] || sh -e {script} "$@"'
-    return CommitHook(name, "husky", command, scripts=(folder,))
+    return CommitHook(name, "husky", command, scripts=(folder,), definition=_read_settings(top / folder, name))
 
 
 def _find_lefthook(top: Path, name: str) -> CommitHook | None:
-    settings = _read_settings(top, "lefthook*.*", ".lefthook*.*", ".config/lefthook*.*")
+    settings = _read_settings(top, *LEFTHOOK_FILES)
     if not re.search(rf'(?m)^(\[*|[ \t]*"){name}\b', settings):  # a section in YAML, TOML or JSON
         return None
-    return CommitHook(name, "lefthook", f'lefthook run {name} "$@"', programs=("lefthook",))
+    return CommitHook(name, "lefthook", f'lefthook run {name} "$@"', programs=("lefthook",), definition=settings)
 
 
 def _find_pre_commit(top: Path, name: str) -> CommitHook | None:

@@ -64,10 +64,13 @@ class PrivateRepository:
         """Write a tree to the files and the index. Hooks see its difference from `base` as staged."""
         await self.files.git.run("read-tree", "--reset", "-u", tree)
 
-    async def run(self, hook: CommitHook, message: str = "") -> CommitHookRun:
-        """Run a hook with a new git directory, because the previous hook may have committed or stashed."""
+    async def run(self, hook: CommitHook, message: str = "", branch: str = "") -> CommitHookRun:
+        """Run a hook with a new git directory, because the previous hook may have committed or stashed.
+
+        HEAD has the name of the task's branch, unless `branch` is given.
+        """
         files = self.files
-        self._create_git_directory()
+        self._create_git_directory(branch or files.branch)
         self._copy_missing_scripts(hook)
         command = ["/bin/sh", "-c", hook.command, hook.name]
         if hook.name == COMMIT_MSG:
@@ -83,15 +86,15 @@ class PrivateRepository:
     def _read(self, name: str) -> str:
         return (read_small(self.files.path / name) or b"").decode(errors="replace").strip()
 
-    def _create_git_directory(self) -> None:
+    def _create_git_directory(self, branch: str) -> None:
         files = self.files
         git_dir = files.path / ".git"
         common_dir = files.checkout.common_dir
         erase(git_dir)
         (git_dir / "info").mkdir(parents=True)
         contents = {
-            "HEAD": f"ref: refs/heads/{files.branch}",
-            f"refs/heads/{files.branch}": self.base,
+            "HEAD": f"ref: refs/heads/{branch}",
+            f"refs/heads/{branch}": self.base,
             "packed-refs": self.refs,
             "objects/info/alternates": str(common_dir / "objects"),
             "config": self._format_config(),

@@ -54,7 +54,8 @@ class CommitHookBroken(Exception):
 class StagedCommit:
     """A task's change in a private repository. Call `stage`, then the hooks, then `commit_fixes`."""
 
-    def __init__(self, repository: PrivateRepository, snapshot: Snapshot) -> None:
+    def __init__(self, repository: PrivateRepository, snapshot: Snapshot, target: str) -> None:
+        self._target = target
         self._repository = repository
         self._git = repository.files.git
         self._snapshot = snapshot
@@ -106,7 +107,9 @@ class StagedCommit:
         await self._repository.check_out(self._tree)
         run = await self._repository.run(hook, message)
         if not run.result.has_failed:
-            return keep_task_trailer(run.message, original=message)
+            message = keep_task_trailer(run.message, original=message)
+            await self._check_on_target(hook, message)
+            return message
         await self._require_tools(hook, run.result, message)
         # A rule can be newer than the project's history, so the agent gets one chance before this test.
         if is_retry and await self._refuses_other_messages(hook, message):
@@ -196,11 +199,20 @@ class StagedCommit:
         if cause.removeprefix("./") not in diff + message:
             raise CommitHookBroken(hook, result, problem)
 
-    async def _refuses_other_messages(self, hook: CommitHook, message: str) -> bool:
+    async def _check_on_target(self, hook: CommitHook, message: str) -> None:
+        """Run a `commit-msg` hook that names the target on that branch too. Some check messages only there."""
+        if not re.search(rf"\b{re.escape(self._target)}\b", hook.definition):
+            return
+        run = await self._repository.run(hook, message, self._target)
+        # A hook that forbids all direct commits to the target has no objection to this message.
+        if run.result.has_failed and not await self._refuses_other_messages(hook, message, self._target):
+            raise CommitRefused(run.result, message)
+
+    async def _refuses_other_messages(self, hook: CommitHook, message: str, branch: str = "") -> bool:
         options = ("-1", "--no-merges", "--no-commit-header", "--format=%B")
         last_message = await self._git.run("rev-list", *options, self._snapshot.base, "--")
         for other in (last_message, SAMPLE_MESSAGE):
-            run = await self._repository.run(hook, keep_task_trailer(other, original=message))
+            run = await self._repository.run(hook, keep_task_trailer(other, original=message), branch)
             if not run.result.has_failed:
                 return False
         return True
