@@ -106,7 +106,7 @@ async def pause_worker(client: RawClient) -> None:
 async def add_backlog(client: RawClient) -> None:
     """Add t-1 to t-7: two that have landed, and one of each other kind that the server knows."""
     summary = "Added is_slug, which compares a text with its own slug. An empty text is no slug."
-    warnings = ["1 test is deleted from tests/test_slug.py."]
+    warnings = ["Tests are removed, so the check covers less: tests/test_slug.py (1)"]
     await add_landed(client, "Add is_slug", sample_change(summary=summary, warnings=warnings))
     summary = "The new option replaces the hyphen. The default is unchanged."
     files = [{"path": "src/slug.py", "added": 2, "deleted": 2}]

@@ -149,7 +149,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
 
     Args:
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
-        warnings: sentences about deleted or skipped tests and changed CI files.
+        warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
         agent: the name of the program that made it, such as `claude`.
     """

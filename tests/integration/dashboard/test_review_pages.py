@@ -79,7 +79,7 @@ async def test_the_page_groups_the_tasks_and_shows_what_a_decision_needs(reviewe
     assert "2 landed on claudebench/landed · 1 asks you · 1 still fails · 1 changed nothing · 1 blocked" in text
     assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
     parts = (
-        "fails on main", "claudebench review merge", "1 test is deleted", "Added is_slug", "48 passed", "+def is_slug",
+        "fails on main", "claudebench review merge", "Tests are removed", "Added is_slug", "48 passed", "+def is_slug",
         "claudebench review reject t-1", "by default, or as an option?", "claudebench task answer t-3",
         "still fails after 3 rounds", "1 failed, 48 passed", "slug.worktrees/t-4", "Waits for t-4", "unchecked",
         "Fixed two broken links",
@@ -152,7 +152,7 @@ async def test_the_page_of_a_task_begins_with_its_change(reviewer: Reviewer) -> 
     await add_backlog(reviewer.client)
     text = await reviewer.task("t-1")
 
-    parts = ["1 test is deleted", "Added is_slug", "+def is_slug", "State", "History"]
+    parts = ["Tests are removed", "Added is_slug", "+def is_slug", "State", "History"]
     assert sorted(parts, key=text.index) == parts
     assert "fileCount" not in text
     assert "Change has not landed" in await reviewer.task("t-4")

@@ -92,17 +92,20 @@ async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:
 
     summary = (await morning.review()).out
     assert summary.startswith("2 landed on claudebench/landed, check passes\nt-1    landed")
-    assert "1 file +0 -1\n       ! 1 test is deleted from tests/test_a.py." in summary
+    warning = "! Tests are removed, so the check covers less: tests/test_a.py (1)"
+    assert f"1 file +0 -1\n       {warning}" in summary
     suggestions = summary.strip().split("\n  claudebench review ")[1:]
     assert suggestions == ["--diff", "merge", 'reject ID "REASON"', "drop ID"]
     everything = (await morning.review("--diff")).out
     assert "ALL IS WELL" not in everything
     assert "ALL IS WELL" in (await morning.review("t-2")).out
-    parts = ["The check passed", "+the end\\x1b[2J", "-def test_a()"]
+    parts = ["The check passed", "+the end\\x1b[2J", warning, "-def test_a()"]
     assert sorted(parts, key=everything.index) == parts
     assert "\x1b" not in everything
 
-    assert (await morning.review("merge")).out.endswith(" · main has 2 more commits\n")
+    merge = await morning.review("merge")
+    assert f"t-2 {warning}" in merge.err
+    assert merge.out.endswith(" · main has 2 more commits\n")
     assert not (morning.top / "tests").exists()
     assert (await morning.review()).out == NOTHING
     assert "t-2    merged" in (await morning.review("2")).out

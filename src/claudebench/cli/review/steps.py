@@ -122,6 +122,9 @@ class TerminalReview:
         series = self._read_series()
         preview = self._run(decisions.preview_merge(self._client, series, names))
         chosen = [change.name for change in preview.proposal.changes]
+        for name, warnings in preview.warnings.items():
+            for warning in warnings:
+                output.print_note(f"{name} ! {output.format_cell(warning)}")
         if chosen and not yes:
             question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")

@@ -441,8 +441,8 @@ class CodeChange(ApiType, kw_only=True):
     """The content of a change, as review shows it.
 
     Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
-    warnings: sentences about deleted or skipped tests and changed CI files.     summary: what the agent wrote about its
-    work.     agent: the name of the program that made it, such as `claude`.
+    warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
+    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude`.
     """
 
     files: list[FileChange] = []

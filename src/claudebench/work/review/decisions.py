@@ -86,6 +86,7 @@ class MergePreview(NamedTuple):
 
     proposal: target.MergeProposal
     unshown: list[SeriesChange]
+    warnings: dict[str, list[str]]  # by the name of the change
 
 
 class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
@@ -203,7 +204,8 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
     view = await target.view_from_local_target(series.queue, series.view)
     proposal = await target.propose_merge(series.queue, view, change_ids)
     unshown = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
-    return MergePreview(proposal, unshown)
+    warnings = {change.name: (await series.queue.describe(change)).warnings for change in proposal.changes}
+    return MergePreview(proposal, unshown, warnings)
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:
