@@ -7,10 +7,13 @@ import json
 from base64 import b64encode
 from typing import TYPE_CHECKING
 
+import msgspec
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
+from claudebench.work.change import ChangeRecord
 from claudebench.work.model import LANDED
+from claudebench.work.review.items import read_item
 from claudebench.work.screening import blobs
 from claudebench.work.screening.screener import FILE_BYTES_MAX, ChangeScreener
 from claudebench.work.worktrees.checkout import open_checkout
@@ -163,3 +166,5 @@ async def test_secrets_stay_here_until_the_user_allows_them(backlog: Backlog) ->
     assert git(host, "show", f"{LANDED}:tls.pem") == make_key(1).strip()
     assert backlog.runs.count("t-2") == 2
     assert "allowed in review: line 1 of tls.pem" in (await backlog.review()).out
+    stored = msgspec.convert(await backlog.client.call("change.get", id="t-2", diff=True), ChangeRecord)
+    assert "the commit still has that text" in read_item(None, stored).mask_note
