@@ -23,6 +23,7 @@ from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.review.items import GROUPS
+from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
@@ -229,7 +230,7 @@ async def _start_merge_queue(
         with hold_project_folder(queue.refs.state_dir, queue.project.directory):
             await _run_first_check(runner, repair, loop, plan, reporter)
             await runner.hooks.announce_start(worktrees.check_path)
-            async with runner.lander.running():
+            async with runner.lander.running(), trimming_idle_worktrees(worktrees, client):
                 yield loop
     finally:
         # After a second stop signal, attempts are still closing their worktrees. They must not be left to

@@ -8,20 +8,34 @@ from typing import TYPE_CHECKING
 from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import SetupFailed
-from claudebench.work.worktrees.directory import MANIFESTS, erase
+from claudebench.work.worktrees.check_output import record_check_output
+from claudebench.work.worktrees.directory import erase
+from claudebench.work.worktrees.tracked_files import TrackedFiles
 
 if TYPE_CHECKING:
     from claudebench.machine.project import Project
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
+CHECK_CHANGED_FILES = (
+    "the check changed {names}, so it did not test the commit. Run it and include its edits in the change, "
+    "or choose a --check that changes no tracked file"
+)
+SETUP_CHANGED_FILES = (
+    "the setup changed {names}, so the check would not test the commit. Run it and include its edits in the change, "
+    "or choose a --setup that changes no tracked file, such as `npm ci` or `uv sync --locked`"
+)
+
 
 async def check_commit(files: WorktreeDirectory, project: Project, commit: str) -> CheckResult:
-    """Bring the check worktree to a commit, set it up if necessary, and run the check."""
+    """Bring the check worktree to a commit, set it up if necessary, and run the check.
+
+    A setup or check that changes a tracked file has failed.
+    """
     included = await files.checkout.included_files()
     digest = await files.setup_digest(project, commit, included)
     caches = BuildCaches(files)
     is_ready = False
-    if _is_intact(files):
+    if files.is_intact:
         files.attach()
         listed = await files.list_files("--directory")
         await caches.set_aside([file.path for file in listed if file.is_untracked])
@@ -29,17 +43,38 @@ async def check_commit(files: WorktreeDirectory, project: Project, commit: str) 
     if not is_ready:
         await files.delete()  # a setup would leave the packages of another commit installed
         await files.move_to(commit, base=commit)
-        try:
-            await files.set_up(project, digest, included, task_files=[], on_output=lambda _: None)
-        except SetupFailed as error:
-            return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+    tracked = TrackedFiles(files)
+    if not is_ready:
+        failure = await _set_up(files, project, tracked, digest, included)
+        if failure:
+            return failure
     await asyncio.to_thread(caches.put_back)
-    return await files.run(project.check, project, lambda _: None)
+
+    result = await files.run(project.check, project, lambda _: None)
+    differences = await tracked.compare()
+    if changed := [file.path for file in differences if file.is_modified]:
+        files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
+        return result if result.has_failed else await tracked.fail(result, changed, CHECK_CHANGED_FILES)
+    if not result.has_failed:
+        await record_check_output(files, [file.path for file in differences])
+    return result
 
 
-def _is_intact(files: WorktreeDirectory) -> bool:
-    """Return whether a worktree exists, and its last move was finished."""
-    return (files.path / ".git").is_file() and not files.path.is_symlink() and not files.record.moving_to
+async def _set_up(
+    files: WorktreeDirectory, project: Project, tracked: TrackedFiles, digest: str, included: list[str]
+) -> CheckResult | None:
+    """Run the setup, and return its failure, if any. `digest` is saved last, and only if later checks may reuse it."""
+    try:
+        await files.set_up(project, "", included, task_files=[], on_output=lambda _: None)
+    except SetupFailed as error:
+        return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+    if project.setup:
+        if changed := [file.path for file in await tracked.compare() if file.is_modified]:
+            return await tracked.fail(CheckResult("failed", project.setup), changed, SETUP_CHANGED_FILES)
+        if await tracked.has_generated_files():  # their sources are unknown, so any commit can make them stale
+            return None
+    files.save(setup=digest)
+    return None
 
 
 async def _reuse(files: WorktreeDirectory, listed: list[ListedFile], commit: str) -> bool:
@@ -55,6 +90,4 @@ async def _reuse(files: WorktreeDirectory, listed: list[ListedFile], commit: str
     await files.move_to(commit)
     if not all(file.is_untracked or file.is_ordinary for file in listed):  # the last check has changed the index
         return False
-    # The setup's output must be intact. Manifests are exempt, because the move resets a lock file that it rewrote.
-    setup_output = [path for path in files.record.setup_files if not MANIFESTS.search(path)]
-    return await asyncio.to_thread(lambda: all(files.is_from_setup(path) for path in setup_output))
+    return await asyncio.to_thread(lambda: all(map(files.is_from_setup, files.record.setup_files)))

@@ -36,6 +36,7 @@ class Checkout(NamedTuple):
         changes: the number of files with uncommitted changes.
         filters: git options that run the user's filters from this checkout, so that no worktree's script runs.
         committed_caches: names such as `node_modules` that the repository has committed.
+        uses_pnpm: whether the repository has a pnpm lock file or workspace.
     """
 
     top: Path
@@ -47,6 +48,7 @@ class Checkout(NamedTuple):
     changes: int
     filters: tuple[str, ...]
     committed_caches: frozenset[str]
+    uses_pnpm: bool
 
     def is_cache(self, name: str) -> bool:
         """Return whether a path is or lies in a known cache, such as `node_modules`, that is not committed."""
@@ -161,4 +163,5 @@ async def open_checkout(directory: Path) -> Checkout:
         changes=len(status.splitlines()),
         filters=await _filter_options(git),
         committed_caches=frozenset(CACHES.findall(tracked_files.replace("\0", "/"))),
+        uses_pnpm="pnpm-lock.yaml" in tracked_files or "pnpm-workspace.yaml" in tracked_files,
     )

@@ -29,6 +29,9 @@ from claudebench.work.model import CheckResult, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
+from claudebench.work.worktrees.python_overlay import plan_overlay
+from claudebench.work.worktrees.shared_files import relocate, unshare
+from claudebench.work.worktrees.tool_settings import isolate_tools
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
 RECORD_FORMAT = 2
+SETUP_VERSION = 2  # raise it when existing worktrees must be set up again; version 1 left hard links
 SUBMODULE = "160000"  # git's file mode for a submodule
 DIGEST_BYTES_MAX = 4_000_000
 CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
@@ -51,6 +55,11 @@ MANIFESTS = re.compile(
 """Files that declare dependencies. The setup runs again when one of them changes."""
 UNFINISHED = ("rebase-merge", "rebase-apply", "sequencer", "MERGE_*", "*_HEAD", "AUTO_MERGE", "BISECT_*", "refs/bisect")
 """Git's state files for an unfinished rebase, merge, cherry-pick or bisection."""
+GIT_SETTINGS = (
+    "-c", "core.sparseCheckout=false", "-c", "checkout.workers=0",
+    "-c", "core.ignoreStat=false", "-c", "core.trustctime=true", "-c", "core.checkStat=default",
+)  # fmt: skip
+"""With these, git writes all files, in parallel, and notices each change to them."""
 ERASER = ThreadPoolExecutor(1)
 """Deletes files in the background. A disk that discards freed blocks can need a minute for a large worktree."""
 
@@ -71,6 +80,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         included: the files that were copied from the user's checkout.
         conflicts: the files that had a conflict, and may still have markers.
         port: the value of `PORT` for the worktree's programs.
+        is_trimmed: whether its dependencies and caches have been deleted since the last setup.
     """
 
     created_at: str = ""
@@ -85,6 +95,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     included: list[str] = []
     conflicts: list[str] = []
     port: int = 0
+    is_trimmed: bool = False
     state: RoundState = msgspec.field(default_factory=RoundState)
     format: int = RECORD_FORMAT
 
@@ -125,6 +136,16 @@ class ListedFile(NamedTuple):
         return self.tag == "H"
 
     @property
+    def is_modified(self) -> bool:
+        """Whether the file differs from its index entry, or is deleted."""
+        return self.tag == "C"
+
+    @property
+    def is_submodule(self) -> bool:
+        """Whether it is the entry of a submodule."""
+        return self.entry.startswith(SUBMODULE)
+
+    @property
     def is_unmerged(self) -> bool:
         """Whether git has recorded a conflict in it."""
         return self.tag == "M"
@@ -152,9 +173,20 @@ class WorktreeDirectory:
         self.git_dir = checkout.common_dir / "worktrees" / f"claudebench-{path.name}"
         # Keeps the base from garbage collection after the landing branch was rewritten.
         self._base_ref = f"refs/claudebench/bases/{path.name}"
-        settings = ("-c", "core.sparseCheckout=false", "-c", "checkout.workers=0", *checkout.filters)
+        settings = (*GIT_SETTINGS, *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
-        self.environment = {**checkout.environment_for(path), "PORT": str(record.port)}
+        self.tools_dir = self.git_dir / "tools"  # for packages that tools install outside a project
+        self.environment = isolate_tools(checkout.environment_for(path), checkout, path, self.tools_dir)
+        self.environment["PORT"] = str(record.port)
+        self._overlay = plan_overlay(self.environment.get("PATH", ""), self.tools_dir)
+        if self._overlay:
+            self.environment["PATH"] = self._overlay.add_to(self.environment["PATH"])
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether the worktree exists with its index, and its last move was finished."""
+        exists = (self.path / ".git").is_file() and not self.path.is_symlink()
+        return exists and (self.git_dir / "index").is_file() and not self.record.moving_to
 
     def save(self, **fields: Any) -> None:
         """Change fields of the record, and replace its file atomically.
@@ -184,6 +216,8 @@ class WorktreeDirectory:
         _repair_pointer(self.git_dir / "commondir", "../..")
         _repair_pointer(dot_git, f"gitdir: {self.git_dir}")
         _repair_pointer(self.git_dir / "gitdir", str(dot_git))
+        if self._overlay:
+            self._overlay.create()
 
     async def move_to(self, commit: str, **fields: Any) -> None:
         """Reset the tracked files and HEAD to a commit. `fields` are saved in the record before the reset begins."""
@@ -241,6 +275,15 @@ class WorktreeDirectory:
             for child in sorted(path.iterdir()):
                 yield from self.walk(f"{name}/{child.name}")
 
+    def walk_files(self, name: str) -> list[str]:
+        """Return the files and links at or below a path, except caches."""
+        paths = [path for path in self.walk(name) if not self.is_cache(path)]
+        return [path for path in paths if (self.path / path).is_symlink() or (self.path / path).is_file()]
+
+    def task_files_in(self, name: str) -> list[str]:
+        """Return the files and links at or below a path, except caches and the setup's output."""
+        return [path for path in self.walk_files(name) if not self.is_from_setup(path)]
+
     def has_markers(self, name: str) -> bool:
         """Return whether a file has conflict markers."""
         return bool(CONFLICT_MARKER.search(read_small(self.path / name) or b""))
@@ -265,10 +308,20 @@ class WorktreeDirectory:
 
         The stamp (size and change time) is compared first, so that most files need not be read.
         """
-        stamp, _, digest = self.record.setup_files.get(name, "").partition(" ")
-        if stamp == _stamp(self.path / name):
+        if self.has_setup_stamp(name):
             return True
+        _, _, digest = self.record.setup_files.get(name, "").partition(" ")
         return bool(digest) and digest == _digest(self.path / name)
+
+    def has_setup_stamp(self, name: str) -> bool:
+        """Return whether the setup was the last to write a file."""
+        stamp, _, _ = self.record.setup_files.get(name, "").partition(" ")
+        return stamp == _stamp(self.path / name)
+
+    async def list_manifests(self, project: Project) -> list[str]:
+        """Return the tracked files that declare dependencies, or that the setup command names."""
+        tracked = await self.git.run("ls-files", "-z")
+        return select_manifests(tracked.split("\0"), project)
 
     async def list_uncommitted(self) -> list[str]:
         """Return the modified, untracked and ignored paths. A new directory or a submodule is a single path."""
@@ -289,7 +342,8 @@ class WorktreeDirectory:
                 if path in words or entry.startswith(SUBMODULE) or MANIFESTS.search(path):
                     tree_entries.append(entry)
         stamps = [(path, _stamp((self.checkout.top / path).resolve())) for path in included]
-        return hashlib.sha256(ascii((project.setup, project.directory, tree_entries, stamps)).encode()).hexdigest()
+        inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay)
+        return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
     async def run(self, command: str, project: Project, on_output: Callable[[bytes], None]) -> CheckResult:
         """Run the setup or the check in the project's folder."""
@@ -314,15 +368,21 @@ class WorktreeDirectory:
         """
         possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
         possible_secrets.update(self.record.included)
-        self.save(setup="", task_files=task_files, included=sorted(possible_secrets))
+        self.save(setup="", task_files=task_files, included=sorted(possible_secrets), is_trimmed=False)
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
             with private_settings(self.git_dir, self.checkout.common_dir):
                 result = await self.run(project.setup, project, on_output)
             self.attach()
-        names = await self.list_uncommitted() if result or included else []
-        setup_files = await asyncio.to_thread(self.stamp_files, names, set(task_files))
+        listed = await self.list_files("--modified", "--directory") if result or included else []
+        untracked = [file.path for file in listed if file.is_untracked]
+        await asyncio.to_thread(unshare, self.path, untracked, self.checkout.top)
+        work = set(task_files)
+        if project.check and result and not result.has_failed:
+            # No commit passes while the setup changes a tracked file, so an updated lock file must land with the task.
+            work.update(file.path for file in listed if file.is_modified and not file.is_submodule)
+        setup_files = await asyncio.to_thread(self.stamp_files, [file.path for file in listed], work)
         if result and result.state == "failed":
             self.save(task_files=None, setup_files=setup_files)
             raise SetupFailed(project.setup, result.output, timed_out=result.timed_out)
@@ -334,6 +394,7 @@ class WorktreeDirectory:
     def copy_from_checkout(self, names: list[str]) -> None:
         """Copy files from the user's checkout. Never overwrite the task's work, or write through a symbolic link."""
         task_files = self.record.task_files or []
+        copied = []
         for name in names:
             source = self.checkout.top / name
             copy = self.path / name
@@ -343,6 +404,9 @@ class WorktreeDirectory:
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 erase(copy)
                 shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
+                copied.append(name)
+        relocate([self.path / name for name in copied], self.checkout.top, self.path)
+        unshare(self.path, copied, self.checkout.top)  # before the setup can install through a link
 
     def stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
         """Return the stamp and digest of each path at or below `names`, except bytecode and `excluded`."""
@@ -363,6 +427,12 @@ class WorktreeDirectory:
         self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="")
         for renamed in self.path.parent.glob(".deleted-*"):  # including those that a killed worker has left
             ERASER.submit(erase, renamed)
+
+
+def select_manifests(paths: list[str], project: Project) -> list[str]:
+    """Return the paths that declare dependencies, or that the setup command names."""
+    named = named_files(project.setup, project.directory)
+    return [path for path in paths if path in named or MANIFESTS.search(path)]
 
 
 def named_files(command: str, directory: str = "") -> set[str]:

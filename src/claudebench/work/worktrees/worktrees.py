@@ -10,6 +10,8 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
+import re
+import time
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -22,20 +24,21 @@ from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
+from claudebench.work.worktrees.check_output import read_check_output
 from claudebench.work.worktrees.check_worktree import check_commit
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
-    MANIFESTS,
     RECORDS,
     SUBMODULE,
     WorktreeDirectory,
     WorktreeRecord,
     erase,
-    named_files,
     read_record,
     read_small,
+    select_manifests,
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
+from claudebench.work.worktrees.leftovers import find_leftovers, trim
 from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
@@ -57,6 +60,15 @@ class StagedChange(NamedTuple):
     old_object: str
     new_object: str
     status: str
+
+
+class StoredWorktree(NamedTuple):
+    """A task's worktree on disk. `task_id` is '' if the task belongs to another workspace."""
+
+    name: str
+    task_id: str
+    created_at: str
+    idle_s: float
 
 
 class Worktree:
@@ -110,7 +122,9 @@ class Worktree:
     @property
     def environment(self) -> dict[str, str]:
         """The complete environment of the program. `PORT` is a free port."""
-        return {**self._files.environment, "PWD": str(self.directory)}
+        # Bun hard-links to its cache. `BUN_OPTIONS` could prevent that, but also reaches agents built with Bun.
+        bun_cache = self.path / "node_modules/.cache/bun"
+        return {**self._files.environment, "PWD": str(self.directory), "BUN_INSTALL_CACHE_DIR": str(bun_cache)}
 
     @property
     def stale_manifests(self) -> list[str]:
@@ -140,7 +154,7 @@ class Worktree:
             await self._set_up(snapshot.base, snapshot.commit)
 
     async def snapshot(self) -> Snapshot:
-        """Commit all that the agent left, except caches, nested repositories and files of the setup.
+        """Commit all that the agent left, except caches, nested repositories and the output of setup and check.
 
         Raises:
             FailTask: the agent added or moved a submodule, whose commit may exist only in this worktree.
@@ -188,14 +202,14 @@ class Worktree:
         return [path for path in self._files.record.conflicts if self._files.has_markers(path)]
 
     async def remove(self) -> list[str]:
-        """Delete the worktree and its branch. If that would lose uncommitted work, return its paths instead."""
+        """Delete the worktree and its branch.
+
+        If that would lose uncommitted work, delete only what can be created again, and return the work's paths.
+        """
         files = self._files
         files.attach()
-        uncommitted = await files.list_uncommitted()
-        leftovers = await asyncio.to_thread(lambda: [name for name in uncommitted if self._task_files_in(name)])
-        if (self.path / ".git").is_dir():  # the agent has created a repository of its own
-            leftovers.append(".git/")
-        if leftovers:
+        if leftovers := await find_leftovers(files):
+            await trim(files, self._project)
             return leftovers
         await files.delete()
         await files.delete_refs()
@@ -250,7 +264,7 @@ class Worktree:
     async def _move_work(self, new: Snapshot, conflicts: list[str], restored: list[str]) -> None:
         """Check out replayed work. All that follows from the move is recorded in one write, before it begins."""
         files = self._files
-        manifests = self._manifests_among(await self._git.changed_paths("HEAD", new.commit))
+        manifests = select_manifests(await self._git.changed_paths("HEAD", new.commit), self._project)
         needs_setup = bool(manifests and self._project.setup)
         if files.record.setup_files and not needs_setup:
             # The move resets tracked files. If the setup has modified one, it must run again.
@@ -266,18 +280,6 @@ class Worktree:
             stale_manifests=sorted({*self.stale_manifests, *manifests}),
         )
 
-    def _manifests_among(self, paths: list[str]) -> list[str]:
-        """Return the paths that declare dependencies, or that the setup command names."""
-        named = named_files(self._project.setup, self._project.directory)
-        return [path for path in paths if path in named or MANIFESTS.search(path)]
-
-    def _task_files_in(self, name: str) -> list[str]:
-        """Return the files and links at or below a path, except caches and the setup's output."""
-        files = self._files
-        paths = [path for path in files.walk(name) if not files.is_cache(path)]
-        paths = [path for path in paths if (self.path / path).is_symlink() or (self.path / path).is_file()]
-        return [path for path in paths if not files.is_from_setup(path)]
-
     async def _set_up(self, base: str, work: str, *, is_untouched: bool = False) -> None:
         """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
         files = self._files
@@ -290,15 +292,14 @@ class Worktree:
         if task_files is None and not is_untouched:
             task_files = await self._git.changed_paths(base, work)
             for name in await files.list_uncommitted():
-                task_files += self._task_files_in(name)
+                task_files += files.task_files_in(name)
         try:
             await files.set_up(self._project, digest, included, task_files or [], self._on_output)
         except SetupFailed:
             if work == base:  # otherwise the task's change may be the cause, and only the agent can fix it
                 raise
             if not self.stale_manifests:  # no manifest is the known cause, so any dependency can be missing
-                tracked = await self._git.run("ls-files", "-z")
-                files.save(stale_manifests=self._manifests_among(tracked.split("\0")))
+                files.save(stale_manifests=await files.list_manifests(self._project))
 
     async def _save_work(self) -> Snapshot:
         """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in.
@@ -390,7 +391,8 @@ class Worktree:
             is_outside_sparse_checkout = file.is_skipped and not (self.path / file.path).exists()
             if not is_nested_repository and not is_outside_sparse_checkout:
                 candidates.append(file)
-        foreign = self._foreign_files([file.path for file in candidates if file.is_untracked])
+        untracked = [file.path for file in candidates if file.is_untracked]
+        foreign = self._foreign_files(untracked) | self._check_output_among(untracked)
         behind_links = {file.path for file in candidates if self._files.is_behind_link(file.path)}
 
         # Writing an entry again clears its flags. An entry with mode 0 removes the path.
@@ -413,6 +415,7 @@ class Worktree:
         ]
         foreign = self._foreign_files([path for path, change in changes.items() if change.status != "D"])
         foreign.update(repositories)
+        foreign |= self._check_output_among([path for path, change in changes.items() if change.status == "A"])
         old_entries = [f"{changes[path].old_mode} {changes[path].old_object}\t{path}" for path in foreign]
         await self._update_index("--index-info", old_entries)
         return len(changes) > len(foreign)
@@ -438,6 +441,13 @@ class Worktree:
             if path in included or is_cache or files.is_from_setup(path):
                 foreign.add(path)
         return foreign
+
+    def _check_output_among(self, new_files: list[str]) -> set[str]:
+        """Return the build output and reports that the agent's own run of the check has left."""
+        if not new_files or not self._project.check:
+            return set()
+        output = read_check_output(self._files)
+        return {path for path in new_files if output.is_left_out(self.path, path)}
 
     async def _update_index(self, option: str, lines: list[str]) -> None:
         """Pass paths (`--stdin`) or index entries (`--index-info`) to `git update-index`."""
@@ -496,6 +506,25 @@ class Worktrees:
                 raise GitError(f"{self.check_path} is needed for the check; move it away")
             return await check_commit(files, self.project, commit)
 
+    def list_untrimmed(self) -> list[StoredWorktree]:
+        """Return the task worktrees that may still have their dependencies."""
+        worktrees = []
+        for file in self._records_dir.glob("*.json"):
+            with suppress(OSError, ValueError):  # another worker has just removed it, or it is damaged
+                record = read_record(file)
+                if record.created_at and record.base and not record.is_trimmed:
+                    match = re.fullmatch(rf"{re.escape(self._prefix)}(t-\d+)(-\d+)?", file.stem)
+                    task_id = match[1] if match else ""
+                    idle_s = time.time() - file.stat().st_mtime
+                    worktrees.append(StoredWorktree(file.stem, task_id, record.created_at, idle_s))
+        return worktrees
+
+    async def trim(self, stored: StoredWorktree) -> None:
+        """Delete a worktree's dependencies, caches and build output, unless it is in use."""
+        async with self._lock(stored.name, f"claudebench/{stored.name}", stored.created_at, wait=False) as files:
+            if files and files.is_intact:
+                await trim(files, self.project)
+
     @asynccontextmanager
     async def scratch(self, commit: str) -> AsyncIterator[WorktreeDirectory]:
         """Yield a worktree at a commit, without running the setup. It is deleted afterwards, whatever it contains."""
@@ -512,11 +541,14 @@ class Worktrees:
                 files.save(base="")
 
     @asynccontextmanager
-    async def _lock(self, name: str, branch: str, created_at: str) -> AsyncIterator[WorktreeDirectory | None]:
+    async def _lock(
+        self, name: str, branch: str, created_at: str, *, wait: bool = True
+    ) -> AsyncIterator[WorktreeDirectory | None]:
         """Wait for the lock of a worktree. Yield None if its name belongs to another task or to the user.
 
         `created_at` is the task's creation time, which separates tasks with the same id. During the block, a port is
         reserved for the worktree. Afterwards its record and lock file are deleted, unless a later attempt needs them.
+        Without `wait`, a worktree that is in use also yields None.
         """
         self._records_dir.mkdir(exist_ok=True)
         path = self._worktrees_dir / name
@@ -529,7 +561,7 @@ class Worktrees:
                 record = WorktreeRecord(created_at)
                 with suppress(FileNotFoundError):
                     record = read_record(record_file)
-                if record.created_at != created_at:
+                if record.created_at != created_at or not (is_locked or wait):
                     yield None
                     return
                 if is_locked:

@@ -81,9 +81,10 @@ async def test_a_check_leaves_nothing_for_the_next(shop: Path, mess: str) -> Non
     """The next one finds the files of its commit and of the setup, and no others."""
     show = "find . | sort; cat src/shop.py data/db; git rev-parse HEAD"
     setup = "mkdir data; echo 1 > data/db"
-    before = await check(shop, f"{show}; ({mess})", setup)
+    before = await check(shop, show, setup)
+    await check(shop, mess, setup)
 
-    assert (before.state, (await check(shop, show, setup)).output) == ("passed", before.output)
+    assert (await check(shop, show, setup)).output == before.output
 
 
 async def test_stale_bytecode_does_not_decide(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:

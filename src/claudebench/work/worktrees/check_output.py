@@ -1,0 +1,137 @@
+"""Remembers which files the check creates, to recognise them where an agent has run the check too.
+
+There are two decisions. A file is *deleted* with its worktree only if a check has created the same path. A new file is
+*left out of the commit* before its change has been checked, so resemblance must do, as with `dist/new.js` beside
+`dist/index.js`. If that guess was wrong, no check creates the file, and it keeps its worktree.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.work.worktrees.directory import RECORDS
+
+if TYPE_CHECKING:
+    from claudebench.work.worktrees.directory import WorktreeDirectory
+
+PATTERNS_MAX = 50_000
+VARYING_PARTS = re.compile(
+    r"""
+      (?:(?<=/CMakeFiles/)|(?<=/Testing/Temporary/)).+          # CMake's own folders
+    | [0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}               # a UUID
+    | (?<=[-.])(?![a-z_-]{8})[\w-]{8}(?=\.(?:[cm]?js|css)\b)    # a bundler's hash, as in index-Bx3_kQzd.js
+    | (?<![^\W_])(?=[a-f]*\d)[0-9a-f]{6,}(?![^\W_])             # a hexadecimal hash
+    | \d{4,}(?:[-_:T]\d\d(?!\d))*                               # a time or a process id
+    """,
+    re.VERBOSE,
+)
+OUTPUT_NAME = re.compile(
+    r"(?<![a-z])(build|dist|out|output|target|obj|bin|cover(age)?|(html|l)?cov|(test)?results?|reports?|junit|logs?"
+    r"|te?mp|cache)(?![a-z])|\.(o|a|d|so|dylib|class|gcda|gcno|profraw)$",
+    re.IGNORECASE,
+)
+"""Names of build output and reports. Other files that a check creates, such as lock files, may be meant to land."""
+EXPECTED_RESULTS = re.compile(r"snap|golden|expected|approved|baseline|cassette|fixture|testdata", re.IGNORECASE)
+PROGRAM_HEADERS = (b"\x7fELF", b"\xcf\xfa\xed\xfe")  # Linux and macOS
+
+
+class CheckOutput(msgspec.Struct):
+    """The files that passing checks have created. A pattern is a path with `*` for its hashes and times.
+
+    Args:
+        patterns: the files of all checks, the latest first.
+        unignored: the patterns of the latest check's build output and reports that git does not ignore.
+        folders: the file types of `unignored`, for each folder without tracked files, such as `build/`.
+    """
+
+    patterns: list[str] = []
+    unignored: set[str] = set()
+    folders: dict[str, set[str]] = {}
+
+    def select_reproducible(self, paths: list[str]) -> set[str]:
+        """Return the paths that a check has created too."""
+        known = set(self.patterns)
+        return {path for path in paths if _pattern(path) in known}
+
+    def is_left_out(self, worktree: Path, name: str) -> bool:
+        """Return whether a new file is build output or a report, which must not land."""
+        if _pattern(name) in self.unignored:
+            return True
+        for parent in Path(name).parents:
+            if file_types := self.folders.get(f"{parent}/"):
+                return _file_type(worktree / name) in file_types
+        return False
+
+
+def read_check_output(files: WorktreeDirectory) -> CheckOutput:
+    """Return what is known about the check of a worktree's repository."""
+    try:
+        return msgspec.convert(json.loads(_record_file(files).read_text()), CheckOutput)
+    except (FileNotFoundError, ValueError):
+        return CheckOutput()
+
+
+async def record_check_output(files: WorktreeDirectory, untracked: list[str]) -> None:
+    """Record what a check has just written at or below the untracked paths of the check worktree."""
+    created = await asyncio.to_thread(lambda: {name: _list_created(files, name) for name in untracked})
+    unignored = set()
+    if any(created.values()):
+        unignored = {file.path for file in await files.list_files("--exclude-standard")}
+    await asyncio.to_thread(_save, files, created, unignored)
+
+
+def _list_created(files: WorktreeDirectory, name: str) -> list[str]:
+    included = set(files.record.included)
+    return [path for path in files.walk_files(name) if not files.has_setup_stamp(path) and path not in included]
+
+
+def _save(files: WorktreeDirectory, created: dict[str, list[str]], unignored: set[str]) -> None:
+    patterns = [_pattern(path) for paths in created.values() for path in paths]
+    patterns += read_check_output(files).patterns
+    output = CheckOutput(list(dict.fromkeys(patterns))[:PATTERNS_MAX])
+    for name, paths in created.items():
+        if not _looks_like_output(files.path, name):
+            continue
+        for path in unignored.intersection(paths):
+            if len(output.unignored) < PATTERNS_MAX:
+                output.unignored.add(_pattern(path))
+            if name.endswith("/"):
+                output.folders.setdefault(name, set()).add(_file_type(files.path / path))
+    temporary = _record_file(files).with_suffix(".new")
+    temporary.write_text(json.dumps(msgspec.to_builtins(output)))  # `json` accepts paths that are not UTF-8
+    temporary.replace(_record_file(files))
+
+
+def _looks_like_output(worktree: Path, name: str) -> bool:
+    if EXPECTED_RESULTS.search(name):
+        return False
+    path = worktree / name
+    has_output_name = bool(OUTPUT_NAME.search(path.name)) or name.startswith(("build/", "dist/"))
+    return has_output_name or (path / "CMakeCache.txt").exists() or _is_program(path)
+
+
+def _file_type(path: Path) -> str:
+    """Return a file's suffix. Without one, all compiled programs have one type, and each script has its own."""
+    return path.suffix or ("compiled program" if _is_program(path) else path.name)
+
+
+def _is_program(path: Path) -> bool:
+    if path.is_file() and not path.is_symlink():
+        with suppress(OSError), path.open("rb") as file:
+            return file.read(4) in PROGRAM_HEADERS
+    return False
+
+
+def _pattern(path: str) -> str:
+    return VARYING_PARTS.sub("*", path)
+
+
+def _record_file(files: WorktreeDirectory) -> Path:
+    return files.checkout.common_dir / RECORDS / "check-output"
