@@ -351,7 +351,8 @@ class WorktreeDirectory:
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
             return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
         environment = {**self.environment, "PWD": str(self.path / project.directory)}
-        return await run_shell(command, environment, project.timeout_s, self.lock, on_output)
+        with private_settings(self.git_dir, self.checkout.common_dir):
+            return await run_shell(command, environment, project.timeout_s, self.lock, on_output)
 
     async def set_up(
         self,
@@ -372,8 +373,7 @@ class WorktreeDirectory:
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
-            with private_settings(self.git_dir, self.checkout.common_dir):
-                result = await self.run(project.setup, project, on_output)
+            result = await self.run(project.setup, project, on_output)
             self.attach()
         listed = await self.list_files("--modified", "--directory") if result or included else []
         untracked = [file.path for file in listed if file.is_untracked]

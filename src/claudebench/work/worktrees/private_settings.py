@@ -1,6 +1,6 @@
-"""Keeps a setup from changing the user's `.git/config` and `.git/hooks`.
+"""Keeps the setup and the check from changing the user's `.git/config` and `.git/hooks`.
 
-All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. So during the setup,
+All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. While they run,
 the worktree's `commondir` (see gitrepository-layout) is a directory with a copy of the settings, no hooks, and links
 to everything else.
 """
@@ -39,7 +39,7 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        with suppress(FileNotFoundError):  # the setup has removed the worktree
+        with suppress(FileNotFoundError):  # the command has removed the worktree
             _set_common_dir(git_dir, "../..")
         shutil.rmtree(private, ignore_errors=True)
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 MISSING_TOOL = re.compile(
     r"(?m): ([\w./-]+): (?:command )?not found\s*$"  # sh and bash
     r"|`([\w./-]+)` not found"  # pre-commit
+    r"|`([\w./-]+)`\s+caused by: No such file"  # prek
     r"|(?:spawn |Task failed to spawn: )([\w.-]+)\b.{0,200}\s*ENOENT|([\w.-]+) .{0,200}\(ENOENT\)"  # lint-staged
     r"|env: \W?([\w.-]+)\W?: No such file"
     r"|missing packages.{0,30}\[\"(@?[\w./-]+)"  # npx
