@@ -47,7 +47,8 @@ async def test_the_first_five_minutes(tmp_path: Path) -> None:
     """The commands merge a task into the user's branch, and those in the table of next steps succeed."""
     commands = [line for line in "".join(BLOCK.findall(FIRST_STEPS)).splitlines() if line.startswith("claudebench ")]
     next_steps = re.findall(r"\| `(claudebench (?!open).*)` \|", README)
-    repository = f"git init -q shop; cd shop; {write('todo.md', '- Add a licence')}; git add .; git commit -qm Begin"
+    files = f"{write('todo.md', '- Add a licence')}; {write('Makefile', 'test: ; echo 1 passed')}"
+    repository = f"git init -q shop; cd shop; {files}; git add .; git commit -qm Begin"
     async with start_newcomer(tmp_path / "ada", SCRIPT) as ada:
         code, printed = await ada.type("\n".join((repository, *commands, *next_steps)), tmp_path / "ada")
 

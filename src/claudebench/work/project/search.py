@@ -16,6 +16,7 @@ from claudebench.work.project.check_output import shows_tests, warn_of_missing_t
 from claudebench.work.project.commands import ProjectCommands
 from claudebench.work.project.detection import propose
 from claudebench.work.project.dialogue import NextStep
+from claudebench.work.screening.screener import ChangeScreener
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -58,6 +59,7 @@ class CommandSearch:
         self._commit = commit
         self._dialogue = dialogue
         self._agent = agent
+        self._screener = ChangeScreener(checkout, commit)
 
     async def run(self, setup: str | None, *, may_repair: bool) -> CommandTrial:
         """Return the trial of the chosen commands. It has failed only if the user holds the target to be broken.
@@ -91,6 +93,8 @@ class CommandSearch:
         project = msgspec.structs.replace(self._project, setup=commands.setup, check=check)
         with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}"):
             result = await Worktrees(self._checkout, project).run_check(self._commit)
+        await self._screener.load_values()
+        result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
         trial = CommandTrial(commands, result)
         if result.has_failed:
             self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
@@ -113,24 +117,31 @@ class CommandSearch:
         return await self.try_commands(commands)
 
     async def _let_user_choose(self, trial: CommandTrial | None) -> CommandTrial:
+        earlier_pass: CommandTrial | None = None
         while True:
-            step = self._ask_for_step(trial)
+            step = self._ask_for_step(trial, earlier_pass)
+            if earlier_pass and step is NextStep.GO_BACK:
+                return earlier_pass
             if trial and step is NextStep.USE:
                 return trial
             commands = await self._ask_agent(trial) if step is NextStep.ASK_AGENT else self._ask_for_commands()
             if commands:
+                if trial and not trial.result.has_failed:
+                    earlier_pass = trial
                 trial = await self.try_commands(commands)
                 if not commands.check and not trial.result.has_failed:
                     return trial
             elif trial:  # the next question is about these, and not about the declined ones on the screen
                 self._dialogue.show(f"{trial.verdict} with the earlier commands:\n{trial.commands.describe()}")
 
-    def _ask_for_step(self, trial: CommandTrial | None) -> NextStep:
+    def _ask_for_step(self, trial: CommandTrial | None, earlier_pass: CommandTrial | None) -> NextStep:
         steps = {}
         if trial and not trial.result.has_failed:
             steps[NextStep.USE] = "use these commands"
         elif trial and trial.commands.check:
             steps[NextStep.USE] = "use these commands anyway, and wait until they pass"
+        if earlier_pass:
+            steps[NextStep.GO_BACK] = f"go back to `{earlier_pass.commands.check}`, which has passed"
         steps[NextStep.ASK_AGENT] = f"let {self._agent.name} find the commands of your CI (up to {self._agent.limits})"
         steps[NextStep.TYPE] = "type the commands"
         default = NextStep.USE if trial and trial.has_passed_tests else NextStep.ASK_AGENT

@@ -145,6 +145,14 @@ async def test_a_failing_guess_is_saved_only_after_a_repair(user: ScriptedUser, 
     assert (user.saved_check, backlog.landed) == ("make test", ["t-1"])
 
 
+async def test_a_passing_guess_stays_available(user: ScriptedUser) -> None:
+    """The user can go back to it after other commands have failed."""
+    commit_files(user.backlog.shop, {"Makefile": PASSING})
+    await user.start("t", ENTER, "false", "b")
+
+    assert user.saved_check == "make test"
+
+
 async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
     """An empty check that an earlier version saved is no such choice."""
     remember(backlog.shop, Project(target="main"))
