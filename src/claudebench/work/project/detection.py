@@ -113,6 +113,8 @@ def _detect_with_subprojects(start: ProjectFolder) -> list[_DetectedProject]:
             continue
         is_independent = any(map(folder.has_lock, INDEPENDENT_PROJECT_FILES))
         subprojects += [project for project in _detect(folder) if is_independent or project.language not in covered]
+        if len(subprojects) > PROJECTS_MAX:
+            break
     # A Makefile that names all subprojects runs their tests again, outside their environments.
     has_only_makefile = [project.language for project in own] == ["make"]
     if has_only_makefile and all(project.folder.path.name in start.read("Makefile") for project in subprojects):

@@ -104,7 +104,7 @@ class ProjectFolder:
 
     def find(self, *patterns: str) -> list[str]:
         """Return the existing paths for patterns such as `tests/*.py`. A `*` matches only within a safe name."""
-        found = []
+        found: list[str] = []
         for pattern in patterns:
             paths = [Path()]
             for part in pattern.split("/"):

@@ -29,10 +29,10 @@ CONFIGURATION = (PYPROJECT, "setup.cfg", "tox.ini", "pytest.ini")
 MANIFESTS = ("manage.py", *CONFIGURATION, "setup.py", *REQUIREMENTS)
 TEST_FOLDERS = ("test*/", "", "test*/*/", "test*/*/*/", "*/test*/", "src/*/test*/", "*/", "src/*/")
 EXTRAS_MAX = 30
-CALLS_MAX = 10
+CALLS_MAX = 20
 LINTER_OPTIONS = ("--strict", "--ignore-missing-imports", "--preview", "-p", ".")
 """The arguments, other than paths, that are copied from the project's own call of a linter."""
-COMMAND_START = r"(?:^@?|run:? |run --\S+ |-m |= |&& |[/}])"
+COMMAND_START = r"(?:^@?|run:? |run [-{].* |-m |= |&& |[/}])"
 ASSIGNMENT = re.compile(r'(?m)^(?:export )?(\w+) ?[:?]?= ?"?([\w ./-]+)"?$')
 VARIABLE = re.compile(r"\$[({]?(\w+)[)}]?")
 OUTPUT_OPTION = re.compile(
@@ -276,8 +276,9 @@ def _choose_linters(folder: ProjectFolder, packages: set[str]) -> list[str]:
 def _find_calls(folder: ProjectFolder, linter: PythonLinter) -> list[str]:
     """Return the arguments of a linter's calls in CI and task files, without output options and simple variables."""
     variables = dict(ASSIGNMENT.findall(folder.automation))
-    calls = re.findall(rf"(?m){COMMAND_START}{linter.call} (?![<>=~])(.+)", folder.automation)
-    expanded = [VARIABLE.sub(lambda match: variables.get(match[1], match[0]), call) for call in calls[:CALLS_MAX]]
+    lines = [line for line in folder.automation.splitlines() if f"{linter.call} " in line][:CALLS_MAX]
+    calls = re.findall(rf"(?m){COMMAND_START}{linter.call} (?![<>=~])(.+)", "\n".join(lines))
+    expanded = [VARIABLE.sub(lambda match: variables.get(match[1], match[0]), call) for call in calls]
     return [OUTPUT_OPTION.sub("", call).strip()[:LINE_MAX] for call in expanded]
 
 
