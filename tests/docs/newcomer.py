@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 STAND_IN = Path(__file__).with_name("stand_in_agent.py")
-TOOLS = ("cat", "git", "grep", "head", "mkdir", "rm", "sh", "sleep")
+TOOLS = ("cat", "echo", "git", "grep", "head", "make", "mkdir", "rm", "sh", "sleep")
 """All that is on the PATH besides Python and the stand-ins, so that no real agent can start."""
 GIT_SETTINGS = "[user]\nname = Ada\nemail = ada@example.com\n[init]\ndefaultBranch = main\n"
 
