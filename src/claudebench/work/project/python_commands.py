@@ -258,9 +258,13 @@ def _find_words(value: object) -> set[str]:
 def _choose_linters(folder: ProjectFolder, packages: set[str]) -> list[str]:
     """Return the commands of the linters that the project installs, and either calls or configures."""
     configuration = folder.read(*LINTER_CONFIGURATION)
+    tasks = [folder.table(PYPROJECT, "tool", runner) for runner in ("tox", "poe", "hatch")]
+    enforced = folder.automation + folder.read(".pre-commit-config.yaml", "noxfile.py") + str(tasks)
     commands = []
     for linter in LINTERS:
-        if linter.call.split()[0] not in packages:
+        package = linter.call.split()[0]
+        is_neglected = folder.ci and package not in enforced  # a linter that nothing runs rarely passes
+        if package not in packages or is_neglected:
             continue
         calls = _find_calls(folder, linter)
         arguments = next(filter(None, (_copy_arguments(folder, call) for call in calls)), "")

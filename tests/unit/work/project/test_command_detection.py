@@ -122,6 +122,7 @@ def test_cmake_is_preferred_to_make(tmp_path: Path) -> None:
         ("ruff", {"pyproject.toml": "[tool.ruff]"}, ["ruff check --no-fix"]),
         ("# ruff", {"pyproject.toml": "[tool.ruff]"}, []),
         ("ruff", {}, []),
+        ("ruff", {"pyproject.toml": "[tool.ruff]", CI: "run: pytest"}, []),
         ("mypy", {"mypy.ini": "[mypy]\nfiles = src"}, ["mypy"]),
         ("mypy", {CI: "run: mypy --strict src/"}, ["mypy --strict src"]),
         ("black", {"Makefile": "CODE = src\nformat:\n\tblack $(CODE)"}, ["black --check src"]),
