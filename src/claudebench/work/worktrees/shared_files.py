@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 PACKAGE_FOLDERS = frozenset({"node_modules", "site-packages", ".venv", "venv", "vendor"})
 FILES_WITH_PATHS = re.compile(r"/\.?bin/[^/]+$|\.(pth|egg-link)$|/(__editable__[^/]*\.py|direct_url\.json)$")
 """Launchers and editable installs, into which installers write absolute paths."""
+WHEEL_DATA = re.compile(r"\.data/(scripts|data|headers)/")  # installed outside `site-packages`, such as `bin/ruff`
 LAUNCHER_BYTES_MAX = 1_000_000
 
 
@@ -78,7 +79,7 @@ def _unshare_link(link: Path, worktree: Path, checkout: Path) -> None:
                 _redirect_link(Path(path), worktree, checkout)
     elif _redirect_link(link, worktree, checkout):
         return
-    elif is_same_package and "site-packages" in parts:
+    elif is_same_package and ("site-packages" in parts or WHEEL_DATA.search(str(target))):
         # Other links must stay: interpreters and Node packages find their libraries beside their real path.
         _replace_with_copy(link)
 
