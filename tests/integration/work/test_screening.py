@@ -12,7 +12,8 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.work.change import ChangeRecord
-from claudebench.work.model import LANDED
+from claudebench.work.commit_message import write_message
+from claudebench.work.model import LANDED, SHORT_BYTES_MAX
 from claudebench.work.review.items import read_item
 from claudebench.work.screening import blobs
 from claudebench.work.screening.screener import FILE_BYTES_MAX, ChangeScreener
@@ -134,17 +135,40 @@ async def test_an_allowance_covers_nothing_new(tmp_path: Path, count: int) -> No
     assert await screener.screen("main", replaced, "", allowed)
 
 
+async def test_a_wrapped_or_truncated_key_is_found(tmp_path: Path) -> None:
+    """A private key is recognised if a line break splits its header, or if only its end is left."""
+    shop = scratch_repository(tmp_path)
+    key = make_key(1)
+    wrapped = write_message(f"Add it\n\n{'word ' * 12}{key[:-40]}", "t-1", "0" * 12, 1)
+    for message in (wrapped, key[40:]):
+        assert await screen(shop, message) == ["the commit message has a private key"]
+
+
+async def test_no_secret_hides_behind_another(tmp_path: Path) -> None:
+    """Two values with one name are allowed separately, and many findings of one kind do not displace another kind."""
+    shop = scratch_repository(tmp_path, {".gitignore": "db.yml", ".worktreeinclude": "db.yml"})
+    write_files(shop, {"db.yml": "test:\n  password: plum-0001\nlive:\n  password: plum-0002\n"})
+    git(shop, "switch", "--detach")
+    screener = await open_screener(shop)
+    allowed = await screener.screen("main", commit_files(shop, {"z": "plum-0001"}), "")
+    assert await screener.screen("main", commit_files(shop, {"z": "plum-0002"}), "", allowed)
+
+    write_files(shop, {"fixtures": "\n".join(map(make_token, range(30)))})
+    assert "line 1 of z has the value of password from db.yml" in await screen(shop)
+
+
 async def test_secrets_stay_here_until_the_user_allows_them(backlog: Backlog) -> None:
     """A removed secret reaches neither remote nor server. A kept one lands when allowed, without an agent run."""
     commit_files(backlog.shop, {".gitignore": ".env", ".worktreeinclude": ".env"})
     write_files(backlog.shop, {".env": "DB_PASSWORD=plum-0001\n"})
-    write_files(backlog.home, {"key": make_key(1)})
+    write_files(backlog.home, {"key": make_key(1), "token": make_token()})
     host = backlog.add_remote()
     leak = ". ./.env; echo Used $DB_PASSWORD | tee db"
     await backlog.add(f"if again; then echo clean > db; else {leak}; git add db; git commit -qm db; fi")
     await backlog.add("cp ~/key tls.pem")
     await backlog.add(f"{leak}; exit 1", maxAttempts=1)
-    await backlog.client.call("task.create", text=f"Revoke {make_token()}")
+    cut_token = f"touch log; cat ~/token; printf ' %0{SHORT_BYTES_MAX - 40}d' 0"  # the summary starts within it
+    await backlog.client.call("task.create", text=f"Revoke {make_token()}", description=cut_token)
     check = ". ./.env; echo $DB_PASSWORD"
 
     await backlog.work(check=check)
@@ -156,7 +180,7 @@ async def test_secrets_stay_here_until_the_user_allows_them(backlog: Backlog) ->
         sent.append(str(await backlog.get(task_id)))
         sent.append(str(await backlog.client.call("task.output", id=task_id)))
         sent.append(str(await backlog.client.call("change.get", id=task_id, diff=True)))
-    for secret in ("plum-0001", make_token(), make_key(1).split("\n")[2]):
+    for secret in ("plum-0001", make_token()[-20:], make_key(1).split("\n")[2]):
         assert secret not in str(sent)
     assert "\n  claudebench review allow t-2" in (await backlog.review()).out
 

@@ -41,9 +41,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     """
     start = worktree.head
     program, ending = await _run_available_program(attempt, worktree)
-    summary = fit(ending.report.get("summary") or ending.answer, SUMMARY_BYTES_MAX)
-    if not summary:
-        summary = fit(ending.output, SHORT_BYTES_MAX, keep_end=True)
+    summary = _read_summary(attempt.job, ending)
     try:
         await attempt.programs.require_success(attempt.job, program, ending)
     except (AskUser, FailTask):
@@ -65,6 +63,16 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
     worktree.state.summary = summary
+
+
+def _read_summary(job: Job, ending: Ending) -> str:
+    """Return an agent's summary, or else the end of a program's output."""
+    written = ending.report.get("summary") or ending.answer
+    text = written or ending.output
+    bytes_max = SUMMARY_BYTES_MAX if written else SHORT_BYTES_MAX
+    if fit(text, bytes_max) != text:  # screening would not recognise a secret that the cut has split
+        text = job.mask(text)
+    return fit(text, bytes_max, keep_end=not written)
 
 
 async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summary: str, start: str) -> str:

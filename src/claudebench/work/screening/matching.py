@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from base64 import urlsafe_b64decode
+from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
@@ -21,7 +22,11 @@ T = TypeVar("T")
 JWT = TokenFormat("a JSON Web Token", "eyJ", r"[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]{40,}")
 WEBHOOK = TokenFormat("a webhook's URL", WEBHOOK_PREFIX, r"[\w/-]{40,}")
 PATTERNS = {token: f"(?:{token.prefix})(?:{token.body})".encode() for token in (*TOKEN_FORMATS, JWT, WEBHOOK)}
-ANY_FORMAT = b"|".join([*PATTERNS.values(), PRIVATE_KEY_HEADER.encode()])
+KEY_HEADER = PRIVATE_KEY_HEADER.encode().replace(b" ", rb"\s")  # wrapping a message can break this line
+KEY_FOOTER = KEY_HEADER.replace(b"BEGIN", b"END")
+KEY_END = rb"[A-Za-z0-9+/]*\s*(?:[A-Za-z0-9+/=]{60,}\s+)+[A-Za-z0-9+/=]*\s*" + KEY_FOOTER
+"""A key's last lines. Truncated output can lack the header."""
+ANY_FORMAT = b"|".join([*PATTERNS.values(), KEY_HEADER, KEY_FOOTER])
 PLACEHOLDER = re.compile(rb"(?i:example|placeholder|redacted|(?<![a-z0-9])your[_ -]|x{8}|0{12})")
 WORDS = re.compile(rb"[a-z_.-]+")
 # The end of a word or of base64, but not of an escape such as `\n` or `%3D`.
@@ -37,33 +42,39 @@ PATTERN_MEMORY_MAX = 64 << 20
 class SecretMatch(NamedTuple):
     """A secret that starts at `offset`. `parts` are a private key's lines, or else the one value.
 
-    With `is_guessable`, it may be a weak password, so even its hash must stay on this machine.
+    A given value may be a weak password, so even its hash must stay on this machine. Its `number` among the values
+    of its kind identifies it instead. Other secrets have the number 0.
     """
 
     offset: int
     kind: str
     parts: tuple[bytes, ...]
-    is_guessable: bool = False
+    number: int = 0
 
 
 class SecretMatcher:
     """Recognises the known formats, and `values`, which maps further secrets to their descriptions."""
 
     def __init__(self, values: Mapping[bytes, str]) -> None:
-        self._kinds = {tuple(value.split()): kind for value, kind in values.items()}
+        self._kinds: dict[tuple[bytes, ...], tuple[str, int]] = {}  # a kind and a number, by the value's words
+        counts: Counter[str] = Counter()
+        for value, kind in values.items():
+            counts[kind] += 1
+            self._kinds[tuple(value.split())] = (kind, counts[kind])
         # A wrapped commit message can have a line break in place of a passphrase's space.
         patterns = [rb"[\s\v]+".join(map(_escape, words)) for words in self._kinds]
         patterns.sort(key=len, reverse=True)  # one value can be the start of another
         self._any_value = b"|".join(patterns)
 
     def find(self, content: bytes) -> Iterator[SecretMatch]:
-        """Yield the secrets in some content. A given value that also has a known format is yielded twice."""
+        """Yield the secrets in some content. A secret that is recognised in two ways is yielded twice."""
         if _compile(ANY_FORMAT).search(content):
             yield from _find_tokens(content)
             yield from find_private_keys(content)
         if self._any_value:
             for match in _compile(self._any_value).finditer(content):
-                yield SecretMatch(match.start(), self._kinds[tuple(match[0].split())], (match[0],), is_guessable=True)
+                kind, number = self._kinds[tuple(match[0].split())]
+                yield SecretMatch(match.start(), kind, (match[0],), number)
 
     def mask(self, value: T) -> T:
         """Return a copy of a text, list or struct with `***` in place of each secret."""
@@ -99,10 +110,12 @@ class SecretMatcher:
 
 def find_private_keys(content: bytes) -> Iterator[SecretMatch]:
     """Yield the private keys in PEM format. A header alone, as in a parser's source, is no key."""
-    for header in _compile(PRIVATE_KEY_HEADER.encode()).finditer(content):
+    for header in _compile(KEY_HEADER).finditer(content):
         body = content[header.end() : header.end() + KEY_BYTES_MAX].partition(b"-----")[0]
         if KEY_START.match(body):
             yield SecretMatch(header.start(), "a private key", tuple(KEY_LINE.findall(body)))
+    for end in _compile(KEY_END).finditer(content):
+        yield SecretMatch(end.start(), "a private key", tuple(KEY_LINE.findall(end[0])))
 
 
 def _find_tokens(content: bytes) -> Iterator[SecretMatch]:

@@ -169,7 +169,7 @@ class ChangeScreener:
             if parts <= reported:  # an included value can also have a known format
                 continue
             reported |= parts
-            content = "" if match.is_guessable else b"".join(match.parts).hex()
+            content = str(match.number) if match.number else b"".join(match.parts).hex()
             finding = self._describe(place, line, match.kind, content)
             findings.setdefault(finding.fingerprint, finding)
         return list(findings.values())
@@ -189,6 +189,10 @@ def _limit(findings: list[ScreeningFinding]) -> list[ScreeningFinding]:
     """Return at most `FINDINGS_MAX` findings. If there are more, the last one stands for exactly the rest."""
     if len(findings) <= FINDINGS_MAX:
         return findings
+    # The user allows the rest unseen, so one file's test tokens must not hide another kind or file.
+    first_of_kind = {finding.kind: finding for finding in reversed(findings)}
+    first_in_place = {finding.place: finding for finding in reversed(findings)}
+    findings = list(dict.fromkeys([*reversed(first_of_kind.values()), *reversed(first_in_place.values()), *findings]))
     shown = findings[: FINDINGS_MAX - 1]
     rest = [finding.fingerprint for finding in findings[len(shown) :]]
     summary = ScreeningFinding(fingerprint=_fingerprint(*rest), place="the change", kind=f"{len(rest)} more findings")
