@@ -22,11 +22,12 @@ FOLLOW_UP = " (follow-up)"
 REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"
 TASK_TRAILER = re.compile(rf"(?P<task>t-[0-9]{{1,18}}) \({REVISION}\)")
 """The value of our `Task` trailer."""
-OUR_KEY = re.compile(r"\b(Task-(?:Change|Created|Mark|Reverts|Settled)|Task(?=:\s+t-\d)):")
+OUR_KEY = re.compile(r"\b(Task-(?:Change|Created|Mark|Reverts|Settled)|(?i:Task)(?= ?:\s*t-\d)) ?:")
 """The key of one of our trailers, in this or an earlier format."""
 TRAILER = re.compile(r"([A-Za-z][\w-]*|BREAKING CHANGE): \S")
 PROSE_TRAILER = re.compile(r"(BREAKING[ -]CHANGE|(?!Fixes)[A-Za-z]+): ")  # tools read `Signed-off-by` from one line
-LIST_MARKER = re.compile(r" *([-*+]|\d+[.)]) +")
+LIST_MARKER = re.compile(r" {0,3}([-*+]|\d{1,9}[.)]) {1,4}")
+MESSAGE_END = re.compile(r"(?m)^(---+|. -+ >8 -+)$")  # git ignores the trailers below such a line
 CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 CONVENTIONAL_SUBJECT = re.compile(r"(feat|fix|docs|style|refactor|perf|test|build|ci|chore|revert)(\(.+\))?!?: \S")
 CHAT = re.compile(
@@ -83,7 +84,7 @@ def default_message(task_text: str, summary: str) -> str:
 
 def write_message(message: str, task_id: str, change_id: str, revision: int) -> str:
     """Return a revision's final message, with a wrapped body and our trailer."""
-    text = re.sub(r"(?m)^---+$", "", _sanitise(message))  # git takes this line for the end of the message
+    text = MESSAGE_END.sub("", _sanitise(message))
     subject, _, body = re.sub(r"\n{3,}", "\n\n", text).strip().partition("\n")
     prose, trailers = _split_trailers(body.strip("\n"))
     trailers = [_wrap(line, indent="  ") if PROSE_TRAILER.match(line) else line for line in trailers]

@@ -57,3 +57,11 @@ def test_no_trailer_can_be_forged(parts: list[str]) -> None:
     """Only our trailer names a revision, however the agent's text is wrapped."""
     message = write("".join(parts) + f"\n\n{'x' * 70} Task:\nt-9 ({ID}.9)")
     assert QUOTED_REVISION.findall(message) == [(ID, "2")]
+
+
+def test_hostile_bodies_are_harmless() -> None:
+    """Padding does not multiply a message's size, and git finds our trailer and no imitation of it."""
+    padded = f"Add it\n\n-{' ' * 3000}{'a ' * 2000}"
+    assert len(write(padded)) < 2 * len(padded)
+    assert write(f"Add it\n\n# {'-' * 24} >8 {'-' * 24}") == f"Add it\n\n{OURS}"
+    assert write("Add it\n\ntask: t-9") == f"Add it\n\ntask - t-9\n\n{OURS}"
