@@ -20,6 +20,9 @@ FOLDER = "private-settings"
 PRIVATE = frozenset({"config", "hooks", "info"})  # lefthook records in `info` which hooks it has installed
 CREATED_ON_DEMAND = frozenset({"packed-refs", "shallow"})  # git creates them through a dangling link
 HOOKS_PATH = re.compile(rb"(?im)^[ \t]*hookspath[ \t]*=.*$")
+PARENT_INCLUDE = re.compile(rb'(?im)^[ \t]*path[ \t]*=[ \t]*"?(?=\.\./)')  # such as `path = ../.gitconfig`
+NO_PRUNING = b"\n[extensions]\npreciousObjects = true\n[gc]\nauto = 0\n[maintenance]\nauto = false\n"
+"""Git lists no reflogs through a link, so its garbage collection would delete the user's older stashes."""
 
 
 @contextmanager
@@ -29,12 +32,14 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
     shutil.rmtree(private, ignore_errors=True)
     (private / "hooks").mkdir(parents=True)
     (private / "config").touch(0o600)  # a remote's URL can contain a password
-    (private / "config").write_bytes(HOOKS_PATH.sub(b"", (common_dir / "config").read_bytes()))
+    (private / "config").write_bytes(_adapt_config((common_dir / "config").read_bytes()))
     with suppress(OSError):
         shutil.copytree(common_dir / "info", private / "info")
     shared = {entry.name for entry in common_dir.iterdir() if entry.suffix != ".lock"} - PRIVATE
     for name in shared | CREATED_ON_DEMAND:
         (private / name).symlink_to(common_dir / name)
+    # `git clone .` refuses to copy a linked `objects`. If it finds this file, it fetches instead. Nothing reads it.
+    (git_dir / "shallow").touch()
     _set_common_dir(git_dir, FOLDER)
     try:
         yield
@@ -42,6 +47,13 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
         with suppress(FileNotFoundError):  # the command has removed the worktree
             _set_common_dir(git_dir, "../..")
         shutil.rmtree(private, ignore_errors=True)
+
+
+def _adapt_config(config: bytes) -> bytes:
+    """Return the private copy of `.git/config`, which lies three folders below the original."""
+    config = HOOKS_PATH.sub(b"", config)
+    config = PARENT_INCLUDE.sub(rb"\g<0>../../../", config)
+    return config + NO_PRUNING
 
 
 def _set_common_dir(git_dir: Path, path: str) -> None:
