@@ -58,6 +58,7 @@ CONTRIBUTING.md and the scripts that these name. Follow these rules:
 
 - Neither command may rewrite a tracked file. Run formatters in their checking mode, and install the locked versions.
 - Install packages only inside the checkout, such as in .venv or node_modules. Use no sudo and no global install.
+- Install no Git hooks, as `pre-commit install` would. This checkout shares them with the user's.
 - Use the tools that this machine has, one language version, and relative paths.
 - Leave out steps that need a service, a container or a secret, that publish something, or that watch for changes.
 - Never hide a failure, for example with `|| true`.

@@ -38,6 +38,8 @@ async def trimming_idle_worktrees(worktrees: Worktrees, client: AsyncClient) -> 
 
 
 async def _trim_idle(worktrees: Worktrees, client: AsyncClient) -> None:
+    with suppress(GitError, OSError):
+        await worktrees.delete_abandoned_scratch()
     for stored in await asyncio.to_thread(worktrees.list_untrimmed):
         with suppress(ClaudeBenchError, GitError, OSError):  # the next pass tries again
             if stored.idle_s > IDLE_MAX_S or await _has_task_ended(stored, client):

@@ -3,9 +3,7 @@
 The worktree's `RoundState` is saved after each step, so that a crash loses no finished work. Its phases are:
 
     WRITE  -> SUBMIT   the agent has finished, or an evicted change was restored
-    SUBMIT -> REPAIR   a conflict, a failed hook or check, or a refused push
-    REPAIR -> SUBMIT   the agent has finished
-    SUBMIT -> REPAIR   a conflict, a secret, a failed check or a refused push
+    SUBMIT -> REPAIR   a conflict, a secret, a failed hook or check, or a refused push
     REPAIR -> SUBMIT   the agent has finished, or the user has allowed what looked like a secret
     any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
 """
@@ -41,6 +39,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.model import Feedback, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
+    from claudebench.work.worktrees.hooks.discovery import CommitHook
     from claudebench.work.worktrees.worktrees import Worktree
 
 ROUNDS_MAX = 3  # failed rounds after which the task fails; a conflict or being overtaken does not count
@@ -203,6 +202,8 @@ class TaskRounds:
             feedback = describe_conflict(unresolved, has_markers_left=True)
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None
+        if left_out := sorted(self._worktree.left_out):  # it is only a guess, so the user must be able to notice it
+            self._report_and_log("left out", f"{list_names(left_out)}, as the check's output")
         revision = self._create_revision(snapshot)
         if not await self._passes_screening(revision):
             return None
@@ -211,11 +212,26 @@ class TaskRounds:
             return None
         return edited
 
+    async def _find_hooks(self, snapshot: Snapshot) -> list[CommitHook]:
+        """Return the hooks that can run. If the agent has deleted their tools, install these again first."""
+        attempt = self._attempt
+        hooks = await attempt.hooks.find(self._worktree.path)
+        if await attempt.hooks.list_lost(hooks):
+            await self._worktree.repeat_setup(snapshot)
+            hooks = await attempt.hooks.find(self._worktree.path)
+            for title in await attempt.hooks.list_lost(hooks):
+                self._report_and_log("hook skipped", f"the setup no longer installs the tool for the {title}")
+        return hooks
+
+    def _report_and_log(self, event: str, text: str) -> None:
+        self._attempt.reporter.report(self._job, event, text)
+        self._job.log(f"[ClaudeBench: {event}: {text}]")
+
     async def _run_hooks(self, revision: Revision) -> Revision | None:
         """Return a revision with the edits of the project's commit hooks, or None if it has gone back to the agent."""
         attempt = self._attempt
         snapshot = revision.snapshot
-        hooks = await attempt.hooks.find(self._worktree.path)
+        hooks = await self._find_hooks(snapshot)
         if not hooks or snapshot.commit == snapshot.base:
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)

@@ -39,6 +39,8 @@ OUTPUT_NAME = re.compile(
 )
 """Names of build output and reports. Other files that a check creates, such as lock files, may be meant to land."""
 EXPECTED_RESULTS = re.compile(r"snap|golden|expected|approved|baseline|cassette|fixture|testdata", re.IGNORECASE)
+SETTINGS_FILE = re.compile(r"\.(conf|cfg|ini|toml|ya?ml|lock)$")
+"""Settings that a check may create if they are missing, whatever the rest of their name suggests."""
 PROGRAM_HEADERS = (b"\x7fELF", b"\xcf\xfa\xed\xfe")  # Linux and macOS
 
 
@@ -48,7 +50,8 @@ class CheckOutput(msgspec.Struct):
     Args:
         patterns: the files of all checks, the latest first.
         unignored: the patterns of the latest check's build output and reports that git does not ignore.
-        folders: the file types of `unignored`, for each folder without tracked files, such as `build/`.
+        folders: the file types of `unignored`, for each folder without tracked files, such as `build/`. `build/*/`
+            has the types that occur further down, so that `build/lib/a.py` says nothing about `build/release.py`.
     """
 
     patterns: list[str] = []
@@ -64,10 +67,9 @@ class CheckOutput(msgspec.Struct):
         """Return whether a new file is build output or a report, which must not land."""
         if _pattern(name) in self.unignored:
             return True
-        for parent in Path(name).parents:
-            if file_types := self.folders.get(f"{parent}/"):
-                return _file_type(worktree / name) in file_types
-        return False
+        parents = Path(name).parents
+        keys = [f"{parent}/" for parent in parents] + [f"{parent}/*/" for parent in parents[1:]]
+        return any(_file_type(worktree / name) in self.folders[key] for key in keys if key in self.folders)
 
 
 def read_check_output(files: WorktreeDirectory) -> CheckOutput:
@@ -103,14 +105,15 @@ def _save(files: WorktreeDirectory, created: dict[str, list[str]], unignored: se
             if len(output.unignored) < PATTERNS_MAX:
                 output.unignored.add(_pattern(path))
             if name.endswith("/"):
-                output.folders.setdefault(name, set()).add(_file_type(files.path / path))
+                key = f"{name}*/" if "/" in path.removeprefix(name) else name
+                output.folders.setdefault(key, set()).add(_file_type(files.path / path))
     temporary = _record_file(files).with_suffix(".new")
     temporary.write_text(json.dumps(msgspec.to_builtins(output)))  # `json` accepts paths that are not UTF-8
     temporary.replace(_record_file(files))
 
 
 def _looks_like_output(worktree: Path, name: str) -> bool:
-    if EXPECTED_RESULTS.search(name):
+    if EXPECTED_RESULTS.search(name) or SETTINGS_FILE.search(name):
         return False
     path = worktree / name
     has_output_name = bool(OUTPUT_NAME.search(path.name)) or name.startswith(("build/", "dist/"))

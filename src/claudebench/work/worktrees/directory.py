@@ -29,7 +29,7 @@ from claudebench.work.model import CheckResult, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
-from claudebench.work.worktrees.python_overlay import plan_overlay
+from claudebench.work.worktrees.python_overlay import PythonOverlay, plan_overlay
 from claudebench.work.worktrees.shared_files import relocate, unshare
 from claudebench.work.worktrees.tool_settings import isolate_tools
 
@@ -161,6 +161,28 @@ class ListedFile(NamedTuple):
         return self.is_skipped or self.tag == "h"
 
 
+class WorktreeTools(NamedTuple):
+    """A worktree's folder for packages that tools install outside a project, and the variables that lead there."""
+
+    folder: Path
+    environment: dict[str, str]
+    overlay: PythonOverlay | None
+
+
+def plan_tools(checkout: Checkout, worktree: Path) -> WorktreeTools:
+    """Return where a worktree's programs install and find their tools. Nothing is created."""
+    folder = _git_dir_of(checkout, worktree) / "tools"
+    environment = isolate_tools(checkout.environment_for(worktree), checkout, worktree, folder)
+    overlay = plan_overlay(environment.get("PATH", ""), folder)
+    if overlay:
+        environment["PATH"] = overlay.add_to(environment["PATH"])
+    return WorktreeTools(folder, environment, overlay)
+
+
+def _git_dir_of(checkout: Checkout, worktree: Path) -> Path:
+    return checkout.common_dir / "worktrees" / f"claudebench-{worktree.name}"
+
+
 class WorktreeDirectory:
     """The files and git metadata of a worktree whose `lock` this process holds. Without a branch, HEAD is detached."""
 
@@ -170,17 +192,13 @@ class WorktreeDirectory:
         self.branch = branch
         self.lock = lock
         self.record = record
-        self.git_dir = checkout.common_dir / "worktrees" / f"claudebench-{path.name}"
+        self.git_dir = _git_dir_of(checkout, path)
         # Keeps the base from garbage collection after the landing branch was rewritten.
         self._base_ref = f"refs/claudebench/bases/{path.name}"
         settings = (*GIT_SETTINGS, *checkout.filters)
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
-        self.tools_dir = self.git_dir / "tools"  # for packages that tools install outside a project
-        self.environment = isolate_tools(checkout.environment_for(path), checkout, path, self.tools_dir)
+        self.tools_dir, self.environment, self._overlay = plan_tools(checkout, path)
         self.environment["PORT"] = str(record.port)
-        self._overlay = plan_overlay(self.environment.get("PATH", ""), self.tools_dir)
-        if self._overlay:
-            self.environment["PATH"] = self._overlay.add_to(self.environment["PATH"])
 
     @property
     def is_intact(self) -> bool:

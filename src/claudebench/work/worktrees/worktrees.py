@@ -91,6 +91,7 @@ class Worktree:
         self.lock = files.lock
         self.is_new = not files.record.base
         self.state = files.record.state
+        self.left_out: set[str] = set()  # the new files that the last snapshot took for the check's output
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
 
     @property
@@ -185,6 +186,11 @@ class Worktree:
                 await self._back_up(snapshot.commit)
         await self._set_up(tip, commit)
         return conflicts
+
+    async def repeat_setup(self, snapshot: Snapshot) -> None:
+        """Run the setup again on the latest snapshot, although its inputs are the same."""
+        self._files.save(setup="")
+        await self._set_up(snapshot.base, snapshot.commit)
 
     def exclude(self, commit: str) -> None:
         """Stop counting a snapshot's content as work. The next `update` takes along only what was changed since."""
@@ -392,7 +398,8 @@ class Worktree:
             if not is_nested_repository and not is_outside_sparse_checkout:
                 candidates.append(file)
         untracked = [file.path for file in candidates if file.is_untracked]
-        foreign = self._foreign_files(untracked) | self._check_output_among(untracked)
+        self.left_out = self._check_output_among(untracked)
+        foreign = self._foreign_files(untracked) | self.left_out
         behind_links = {file.path for file in candidates if self._files.is_behind_link(file.path)}
 
         # Writing an entry again clears its flags. An entry with mode 0 removes the path.
@@ -415,7 +422,9 @@ class Worktree:
         ]
         foreign = self._foreign_files([path for path, change in changes.items() if change.status != "D"])
         foreign.update(repositories)
-        foreign |= self._check_output_among([path for path, change in changes.items() if change.status == "A"])
+        output = self._check_output_among([path for path, change in changes.items() if change.status == "A"])
+        self.left_out |= output
+        foreign |= output
         old_entries = [f"{changes[path].old_mode} {changes[path].old_object}\t{path}" for path in foreign]
         await self._update_index("--index-info", old_entries)
         return len(changes) > len(foreign)
@@ -537,6 +546,15 @@ class Worktrees:
                 await asyncio.to_thread(files.copy_from_checkout, await self.checkout.included_files())
                 yield files
             finally:
+                await files.delete()
+                files.save(base="")
+
+    async def delete_abandoned_scratch(self) -> None:
+        """Delete the scratch worktree of a killed worker, with its copies of the included files."""
+        if not (self._records_dir / "scratch.json").exists():
+            return
+        async with self._lock("scratch", branch="", created_at="", wait=False) as files:
+            if files:
                 await files.delete()
                 files.save(base="")
 

@@ -111,7 +111,7 @@ async def test_only_fixes_of_the_change_land(shop: Path, ending: str) -> None:
         "grep -q old a && exit; echo again >> a; false",
         "grep -q new a || exit 0; echo half > a; kill -9 $$",
         "cmp a b && exit; cp a b; false",
-        "git diff --cached --name-only | grep -q .; echo 'a is wrong'; false",
+        "echo Linting; git diff --cached --name-only | grep -q .; echo 'a is wrong'; false",
         "grep -q old a || new",
     ],
 )
@@ -126,7 +126,7 @@ async def test_a_refusal_leaves_the_work_as_it_was(shop: Path, script: str) -> N
 
 async def test_a_killed_worker_loses_nothing(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the worker never cleans up after a hook, the next snapshot has the agent's work and nothing else."""
-    install(shop, PRE_COMMIT, "git stash; echo half | tee a b a.tmp; kill -9 $$")
+    install(shop, PRE_COMMIT, "git stash -q; echo half | tee a b a.tmp; kill -9 $$")
     monkeypatch.setattr(commit_hooks, "restore_checkpoint", lambda _: asyncio.sleep(0))
     async with task(shop, "echo new | tee a c > notes.log") as worktree:
         with pytest.raises(CommitHookBroken):
@@ -225,6 +225,43 @@ async def test_a_setup_installs_no_hooks(shop: Path) -> None:
         assert (shop / ".git/config").read_text() == config
         assert not (shop / PRE_COMMIT).exists()
         assert git(shop, "show", "main:a") == "old"
+
+
+async def test_git_works_in_a_setup_and_deletes_no_stash(shop: Path) -> None:
+    """A setup can clone its worktree and read included settings. Its garbage collection spares the user's reflogs."""
+    shell(shop, "for n in 1 2; do echo $n > a; git stash -q; done")
+    shell(shop, "git config include.path ../.gitconfig; git config -f .gitconfig team.name shop")
+    async with task(shop, setup="git gc -q --prune=now && git config team.name && git clone -q . ../copy"):
+        assert git(shop, "show", "stash@{1}:a") == "1"
+
+
+async def test_hooks_find_the_private_tools(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A hook runs if the setup has installed its tool into a folder that replaces a shared one."""
+    monkeypatch.setenv("GOBIN", "/for-all")
+    commit_files(shop, {"lefthook.yml": "pre-commit:"})
+    async with task(shop, setup="mkdir -p $GOBIN; cd $GOBIN; echo true > lefthook; chmod +x lefthook") as worktree:
+        await run_hooks(worktree)
+
+
+async def test_the_setup_is_repeated_for_a_broken_hook(shop: Path) -> None:
+    """If an agent has deleted a hook's program, the next attempt has it again."""
+    install(shop, PRE_COMMIT, "./linter")
+    setup = "echo true > linter; chmod +x linter"
+    async with task(shop, "echo new > a; rm linter", setup) as worktree:
+        with pytest.raises(CommitHookBroken):
+            await run_hooks(worktree)
+    async with task(shop, setup=setup) as worktree:
+        await run_hooks(worktree)
+
+
+async def test_nothing_is_skipped_silently(backlog: Backlog) -> None:
+    """A hook still runs after the agent has deleted its tool, and a file that stays out of the commit is named."""
+    commit_files(backlog.shop, {".husky/pre-commit": "echo fixed > a"})
+    await backlog.add("touch a report.xml; rm -r node_modules")
+    setup = "mkdir -p node_modules/.bin; ln -s /bin/sh node_modules/.bin/husky"
+    await backlog.work("--setup", setup, check="touch report.xml")
+    assert backlog.read("a") == "fixed"
+    assert "report.xml" in backlog.texts("left out")[0]
 
 
 async def test_refusals_go_to_the_agent_and_a_broken_hook_pauses(backlog: Backlog) -> None:

@@ -162,6 +162,28 @@ async def test_check_output_neither_lands_nor_keeps_a_worktree(shop: Path) -> No
         assert await worktree.remove() == []
 
 
+async def test_a_name_alone_does_not_make_a_file_output(shop: Path) -> None:
+    """A settings file lands, and so does a script in a folder that has such output only further down."""
+    worktrees = await open_project(shop, "mkdir -p build/lib; touch build/lib/a.py build.conf")
+    await check_main(worktrees)
+    async with check_out(worktrees) as worktree:
+        act(worktree, "mkdir -p build/new; touch build/new/b.py build/release.py build.conf")
+        assert await changes(worktree) == ["A build.conf", "A build/release.py"]
+
+
+async def test_an_abandoned_scratch_worktree_is_deleted(shop: Path) -> None:
+    """It stays while an agent uses it, but not after its worker was killed."""
+    worktrees = await open_project(shop)
+    record = ".git/claudebench-tasks/scratch.json"
+    async with worktrees.scratch(git(shop, "rev-parse", "HEAD")) as files:
+        await worktrees.delete_abandoned_scratch()
+        assert files.path.exists()
+        left_by_kill = {record: (shop / record).read_text(), "../shop.worktrees/scratch/.env": ""}
+    write_files(shop, left_by_kill)
+    await worktrees.delete_abandoned_scratch()
+    assert not files.path.exists()
+
+
 async def test_a_kept_worktree_has_only_its_unique_files(shop: Path) -> None:
     """This includes a file that was mistaken for output. The dependencies return with the task."""
     check = "mkdir dist build; touch dist/a.js build/a.js"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import join_names
 from claudebench.work.model import Revision, Snapshot
+from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
@@ -43,6 +44,7 @@ class CommitHooks:
         self._announce = announce
         self._user_settings: dict[str, str] | None = None
         self._announced: set[str] = set()
+        self._found: set[str] = set()  # the titles of the hooks that could run in any worktree
 
     async def announce_start(self, check_worktree: Path) -> None:
         """Name the hooks when a worker starts. If no setup has installed their tools yet, the first task does that."""
@@ -57,7 +59,8 @@ class CommitHooks:
             found = [shutil.which(program, path=self._search_path(worktree)) for program in hook.programs]
             if not hook.programs or any(found):
                 hooks.append(hook)
-            else:
+                self._found.add(hook.title)
+            elif hook.title not in self._found:
                 self._announce_once(
                     f"the project's hooks do not run, because {hook.source} is missing · "
                     f"install {hook.source}, or let the --setup install it"
@@ -65,6 +68,14 @@ class CommitHooks:
         if hooks:
             self._announce_once(f"each change must pass {join_names([f'the {hook.title}' for hook in hooks])}")
         return hooks
+
+    async def list_lost(self, hooks: list[CommitHook]) -> list[str]:
+        """Return the titles of the hooks that are not among a worktree's `hooks`, but could run in another one."""
+        if self._found <= {hook.title for hook in hooks}:
+            return []
+        settings = await self._read_user_settings()
+        configured = find_hooks(self._checkout, settings.get("core.hookspath", ""))
+        return [hook.title for hook in configured if hook.title in self._found and hook not in hooks]
 
     async def run(
         self, hooks: list[CommitHook], files: WorktreeDirectory, revision: Revision, on_output: Callable[[bytes], None]
@@ -86,17 +97,19 @@ class CommitHooks:
             on_output=on_output,
         )
         staged = StagedCommit(repository, snapshot, self._project.target)
+        is_retry = files.record.state.failures > 0
         await save_checkpoint(files, snapshot.commit)
         try:
             await staged.stage(hooks)
             for hook in hooks:
                 if hook.name == PRE_COMMIT:
-                    await staged.run_pre_commit(hook)
+                    await staged.run_pre_commit(hook, is_retry=is_retry)
                 else:
-                    revision = await _check_messages(staged, hook, revision, is_retry=files.record.state.failures > 0)
+                    revision = await _check_messages(staged, hook, revision, is_retry=is_retry)
             commit = await staged.commit_fixes()
         except CommitHookBroken:
             self._user_settings = None  # the user may change them to repair the hook
+            files.save(setup="")  # the agent may have deleted its tools, so the retry installs them again
             raise
         finally:
             await restore_checkpoint(files)
@@ -113,7 +126,7 @@ class CommitHooks:
         """Return a `PATH` that begins with the tools that the setup has installed in a worktree."""
         roots = dict.fromkeys([worktree, worktree / self._project.directory])
         folders = [str(root / folder) for root in roots for folder in TOOL_FOLDERS]
-        return os.pathsep.join([*folders, *os.get_exec_path(self._checkout.environment_for(worktree))])
+        return os.pathsep.join([*folders, *os.get_exec_path(plan_tools(self._checkout, worktree).environment)])
 
     async def _read_user_settings(self) -> dict[str, str]:
         """Return the user's identity and `core.hookspath`. They are cached, so that a task costs no process."""

@@ -24,7 +24,7 @@ MISSING_TOOL = re.compile(
     r"(?m): ([\w./-]+): (?:command )?not found\s*$"  # sh and bash
     r"|`([\w./-]+)` not found"  # pre-commit
     r"|`([\w./-]+)`\s+caused by: No such file"  # prek
-    r"|(?:spawn |Task failed to spawn: )([\w.-]+)\b.{0,200}\s*ENOENT|([\w.-]+) .{0,200}\(ENOENT\)"  # lint-staged
+    r"|(?:spawn |Task failed to spawn: )([\w.-]+)\b.{0,200}\s*ENOENT|([\w.-]{1,99}+) .{0,200}\(ENOENT\)"  # lint-staged
     r"|env: \W?([\w.-]+)\W?: No such file"
     r"|missing packages.{0,30}\[\"(@?[\w./-]+)"  # npx
 )
@@ -73,8 +73,10 @@ class StagedCommit:
         if hook_files:
             self._tree = await self._replace_files(commit, hook_files, source=base)
 
-    async def run_pre_commit(self, hook: CommitHook) -> None:
+    async def run_pre_commit(self, hook: CommitHook, *, is_retry: bool) -> None:
         """Run a `pre-commit` hook, and stage what it fixes in the change's files.
+
+        `is_retry` means that a round has failed.
 
         Raises:
             CommitRefused: it fails because of the change.
@@ -90,7 +92,7 @@ class StagedCommit:
         # Formatters fail when they have edited a file, and pass the next time.
         last = await self._repository.run(hook) if edited else first
         if last.result.has_failed:
-            await self._refuse_change(hook, last.result)
+            await self._refuse_change(hook, last.result, is_retry=is_retry)
         # Edits to other files never land. If the change has made them necessary, as in a lock file, it is incomplete.
         others = sorted(edited - self._paths)
         if others and not (await self._run_without_change(hook)).has_failed:
@@ -170,11 +172,14 @@ class StagedCommit:
         self._tree = edited_tree
         return edited
 
-    async def _refuse_change(self, hook: CommitHook, result: CheckResult) -> NoReturn:
+    async def _refuse_change(self, hook: CommitHook, result: CheckResult, *, is_retry: bool) -> NoReturn:
         await self._require_tools(hook, result)
         baseline = await self._run_without_change(hook)
-        # Some scripts fail only because nothing is staged. They then print something else.
-        if baseline.has_failed and _output_lines(baseline) & _output_lines(result):
+        # Some scripts fail only because nothing is staged. They then print something else, but possibly below the
+        # same heading. So if the change has caused further lines, the agent gets one chance.
+        lines = _output_lines(result)
+        shared = lines & _output_lines(baseline)
+        if baseline.has_failed and shared and (shared == lines or is_retry):
             branch = self._repository.files.branch
             raise CommitHookBroken(hook, baseline, f"fails on the branch {branch} even without a change")
         raise CommitRefused(result)
@@ -220,5 +225,6 @@ class StagedCommit:
 
 
 def _output_lines(result: CheckResult) -> set[str]:
-    """Return a hook's lines without numbers, which differ between runs. No output counts as one empty line."""
-    return set(re.split(r"\n\s*", re.sub(r"\d+", "", result.output)))
+    """Return a hook's lines without passed steps, and without numbers, which vary. No output is one empty line."""
+    lines = re.split(r"\n\s*", re.sub(r"\d+", "", result.output))
+    return {line for line in lines if not line.endswith((".Passed", "Skipped"))}
