@@ -111,7 +111,7 @@ def _detect_with_subprojects(start: ProjectFolder) -> list[_DetectedProject]:
         folder = start.enter(name)
         if AUXILIARY_FOLDER.fullmatch(folder.path.name) or start.ignores(name) or folder.find(".git"):
             continue
-        is_independent = any(map(folder.has_lock, INDEPENDENT_PROJECT_FILES))
+        is_independent = any(map(folder.has_committed, INDEPENDENT_PROJECT_FILES))
         subprojects += [project for project in _detect(folder) if is_independent or project.language not in covered]
         if len(subprojects) > PROJECTS_MAX:
             break

@@ -67,6 +67,14 @@ class BoundedReader:
         absolute = self._top / path
         return os.access(absolute, os.R_OK) and Path(os.path.realpath(absolute)).is_relative_to(self._top)
 
+    def is_uncommitted(self, path: Path) -> bool:
+        """Return whether the last commit lacks a file. It is False if the repository cannot be read."""
+        from claudebench.machine.commits import CommittedFiles  # noqa: PLC0415 - it would delay the server's start
+
+        with suppress(Exception), CommittedFiles(str(self._top)) as commits:
+            return not commits.find_blob(path.as_posix())
+        return False
+
     def read(self, path: Path) -> str:
         """Return the start of a regular file, or ''."""
         if path not in self._texts and self.exists(path):
@@ -112,16 +120,14 @@ class ProjectFolder:
             found += map(str, paths)
         return list(dict.fromkeys(found))
 
-    def has_lock(self, name: str) -> bool:
-        """Return whether a worktree will have this lock file. Many libraries ignore theirs."""
-        return bool(self.find(name)) and not self.ignores(name)
+    def has_committed(self, name: str) -> bool:
+        """Return whether a worktree will have this file. Many libraries do not commit their lock file."""
+        return bool(self.find(name)) and not self._reader.is_uncommitted(self.path / name)
 
     def ignores(self, name: str) -> bool:
-        """Return whether a `.gitignore` here or above lists a file or folder by its name or extension."""
+        """Return whether a `.gitignore` here or above lists a folder by its name."""
         lines = {line for folder in (self, *self.parents) for line in folder.read(".gitignore").splitlines()}
         patterns = {name, f"/{name}", f"{name}/", f"/{name}/", f"**/{name}"}
-        if extension := Path(name).suffix:
-            patterns.add(f"*{extension}")
         return bool(patterns & lines) and f"!{name}" not in lines
 
     def read(self, *patterns: str) -> str:

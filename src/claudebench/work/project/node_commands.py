@@ -17,9 +17,12 @@ LOCK_FILES = {
 }
 SCRIPTS_MAX = 200
 TEST_SCRIPTS = ("test", "test:ci", "test:run", "test:unit", "test-unit", "test:node", "unit", "tests")
+FORMAT_SCRIPTS = ("format", "fmt", "prettier", "test:format")
+"""Scripts that may rewrite files, unless they have an option such as `--check`."""
 STEPS_BEFORE_TESTS = (
     ("build",),  # first, because linters and type checkers follow imports into the build output
     ("format:check", "format-check", "check:format", "check-format", "fmt:check", "prettier:check", "lint:format"),
+    FORMAT_SCRIPTS,
     ("lint:ci", "lint:check", "lint", "check:lint", "test:lint", "eslint"),
     ("typecheck", "type-check", "check:types", "check-types", "types:check", "lint:types", "types", "tsc"),
     ("test:types", "test:typescript", "test:typecheck", "type-tests"),
@@ -37,6 +40,9 @@ REWRITER = re.compile(r"--(fix|write|apply)(?![\w-])|prettier (.* )?-w\b")
 END_TO_END = re.compile(r"playwright test|cypress (run|open)|\b(docker|wdio|nightwatch|testcafe|karma|vscode-test)\b")
 SCRIPT_CALL = re.compile(r"\b(?:npm-run-all|npm|pnpm|yarn|bun run|nr|run-[sp]|node --run)[ :]([^&|;]*)")
 OTHER_PACKAGES = re.compile(r"(^| )(-r|--recursive|--filter|-F|-C|--prefix|--cwd|(--)?workspaces?)\b")
+MANAGER_PREFIX = re.compile(r"\b(npm|pnpm|yarn|bun):")  # as in `concurrently npm:lint npm:test`
+PREFIX_PATTERN = re.compile(r"/\^([\w:-]+)(?:\.[*+])?/")  # as in `pnpm run /^test:.*/`
+CHECK_OPTION = re.compile(r"--(check|list-different)\b")
 WORD = re.compile(r"\w[\w:.*-]*")
 
 
@@ -63,6 +69,8 @@ class PackageScripts:
         if PLACEHOLDER.search(self._texts.get(name, "")):
             return False
         text = "\n".join(self._texts[called] for called in self.expand(name))
+        if name in FORMAT_SCRIPTS and not CHECK_OPTION.search(text):
+            return False
         return not any(pattern.search(text) for pattern in (WATCHER, *unwanted))
 
     def includes(self, name: str, other: str) -> bool:
@@ -75,6 +83,7 @@ class PackageScripts:
         calls = [call for call in SCRIPT_CALL.findall(self._texts[name]) if not OTHER_PACKAGES.search(call)]
         words = {f"pre{name}", f"post{name}", *WORD.findall(" ".join(calls))}
         prefixes = tuple(word.rstrip("*") for word in words if word.endswith("*"))  # as in `run-s lint:*`
+        prefixes += tuple(PREFIX_PATTERN.findall(" ".join(calls)))
         return {script for script in self._texts if script in words or script.startswith(prefixes)}
 
 
@@ -100,7 +109,7 @@ def detect(folder: ProjectFolder, *, allow_end_to_end: bool = False) -> CommandS
 
 def _choose_scripts(scripts: PackageScripts, test: str, automation: str) -> list[str]:
     """Return the scripts of the check in order, without any that another one runs."""
-    run_by_ci = scripts.expand(*WORD.findall(automation))
+    run_by_ci = scripts.expand(*WORD.findall(MANAGER_PREFIX.sub("", automation)))
     # A script that CI leaves out often fails. But a CI file without tests, such as a labeller's, proves nothing.
     follows_ci = any(name.startswith("test") for name in run_by_ci)
     chosen: list[str] = []
@@ -125,7 +134,7 @@ def _delegates_to_end_to_end(folder: ProjectFolder, test: str) -> bool:
 
 def _find_workspace(folder: ProjectFolder) -> ProjectFolder:
     """Return the root of the workspace to which a package belongs, or else the package's own folder."""
-    if any(map(folder.has_lock, LOCK_FILES)):
+    if any(map(folder.has_committed, LOCK_FILES)):
         return folder
     for above in (folder, *folder.parents):
         if "packages:" in above.read("pnpm-workspace.yaml") or above.value(MANIFEST, "workspaces"):
@@ -138,12 +147,12 @@ def _choose_manager(root: ProjectFolder) -> str:
     if declared in LOCK_FILES.values():
         return declared
     default = "pnpm" if root.find("pnpm-workspace.yaml") else "npm"
-    return next((manager for lock, manager in LOCK_FILES.items() if root.has_lock(lock)), default)
+    return next((manager for lock, manager in LOCK_FILES.items() if root.has_committed(lock)), default)
 
 
 def _choose_install_arguments(root: ProjectFolder, manager: str) -> str:
     """Return the arguments with which a package manager installs the dependencies and leaves its lock file alone."""
-    is_locked = any(root.has_lock(lock) for lock, owner in LOCK_FILES.items() if owner == manager)
+    is_locked = any(root.has_committed(lock) for lock, owner in LOCK_FILES.items() if owner == manager)
     if manager == "npm":
         peers = " --legacy-peer-deps" if "--legacy-peer-deps" in root.ci else ""
         return f"ci{peers}" if is_locked else f"install --no-package-lock{peers}"

@@ -7,6 +7,7 @@ from shutil import which
 from typing import Any, NamedTuple
 
 from claudebench.work.project.folder import LINE_MAX, SAFE_NAME, CommandSteps, ProjectFolder
+from claudebench.work.project.python_version import choose_python_options
 
 PYPROJECT = "pyproject.toml"
 ACTIVATE = ". .venv/bin/activate"
@@ -32,7 +33,8 @@ EXTRAS_MAX = 30
 CALLS_MAX = 20
 LINTER_OPTIONS = ("--strict", "--ignore-missing-imports", "--preview", "-p", ".")
 """The arguments, other than paths, that are copied from the project's own call of a linter."""
-COMMAND_START = r"(?:^@?|run:? |run [-{].* |-m |= |&& |[/}])"
+COMMAND_START = r"(?:^@?|^(?!name:)[\w-]+: |run:? |run [-{].* |-m |= |&& |[/}])"
+"""The text before a command, such as `uv run ` or the `lint: ` of a tox condition."""
 ASSIGNMENT = re.compile(r'(?m)^(?:export )?(\w+) ?[:?]?= ?"?([\w ./-]+)"?$')
 VARIABLE = re.compile(r"\$[({]?(\w+)[)}]?")
 OUTPUT_OPTION = re.compile(
@@ -49,12 +51,14 @@ class PythonLinter(NamedTuple):
         options: the options that stop it from changing files.
         sign: a pattern for configuration with which it can check the whole project, or ''.
         default_path: the argument that it then needs, or ''.
+        runs_max: how many of the project's calls are copied. mypy often checks the source and the tests separately.
     """
 
     call: str
     options: str
     sign: str = ""
     default_path: str = ""
+    runs_max: int = 1
 
 
 LINTERS = (
@@ -63,7 +67,7 @@ LINTERS = (
     PythonLinter("isort", "--check"),
     PythonLinter("ruff check", "--no-fix", r"\[tool\.ruff|\[lint\]"),
     PythonLinter("flake8", "--extend-exclude .venv", r"\[flake8\]"),
-    PythonLinter("mypy", "", r"mypy\]\n(?:(?!\[).*\n){0,50}(files|packages) ?="),
+    PythonLinter("mypy", "", r"mypy\]\n(?:(?!\[).*\n){0,50}(files|packages) ?=", runs_max=2),
     PythonLinter("pyright", ""),
 )
 LINTER_CONFIGURATION = (*CONFIGURATION, "ruff.toml", ".ruff.toml", ".flake8", "mypy.ini", ".pre-commit-config.yaml")
@@ -90,7 +94,7 @@ def detect_from_tests(folder: ProjectFolder) -> CommandSteps | None:
     workspaces = (above for above in folder.parents if above.table(PYPROJECT, "tool", "uv", "workspace"))
     root = next(workspaces, folder)
     # Without a uv.lock, `uv sync` would create one in the user's project.
-    if root.has_lock("uv.lock") and which("uv"):
+    if root.has_committed("uv.lock") and which("uv"):
         return _use_uv(folder, root, test)
     return _use_poetry(folder, test) or _use_pdm(folder, test) or _use_venv(folder, test)
 
@@ -144,6 +148,7 @@ def _use_uv(folder: ProjectFolder, root: ProjectFolder, test: str) -> CommandSte
     needed = _choose_dependencies(folder, folder.table(PYPROJECT, "dependency-groups"))
     packages = needed.packages | _find_words(folder.value(PYPROJECT, "tool", "uv", "dev-dependencies"))
     options = [f"--group {group}" for group in needed.groups] + [f"--extra {extra}" for extra in needed.extras]
+    options += choose_python_options(root)
     if root.table(PYPROJECT, "tool", "uv", "workspace"):
         options.append("--all-packages")  # the members share one environment, and often the root's tools
         packages |= _find_words(root.value(PYPROJECT, "dependency-groups", "dev"))
@@ -156,7 +161,7 @@ def _use_uv(folder: ProjectFolder, root: ProjectFolder, test: str) -> CommandSte
 def _use_poetry(folder: ProjectFolder, test: str) -> CommandSteps | None:
     poetry = _find_program("poetry")
     settings = folder.table(PYPROJECT, "tool", "poetry")
-    if not poetry or not (settings or folder.has_lock("poetry.lock")):
+    if not poetry or not (settings or folder.has_committed("poetry.lock")):
         return None
     groups = folder.table(PYPROJECT, "tool", "poetry", "group") | folder.table(PYPROJECT, "dependency-groups")
     needed = _choose_dependencies(folder, groups)
@@ -170,7 +175,7 @@ def _use_poetry(folder: ProjectFolder, test: str) -> CommandSteps | None:
 
 def _use_pdm(folder: ProjectFolder, test: str) -> CommandSteps | None:
     pdm = _find_program("pdm")
-    if not pdm or not folder.has_lock("pdm.lock"):
+    if not pdm or not folder.has_committed("pdm.lock"):
         return None
     groups = folder.table(PYPROJECT, "tool", "pdm", "dev-dependencies") | folder.table(PYPROJECT, "dependency-groups")
     linters = _choose_linters(folder, _choose_dependencies(folder, groups).packages)
@@ -195,7 +200,7 @@ def _use_venv(folder: ProjectFolder, test: str) -> CommandSteps:
     packages = needed.packages | _find_words(folder.read(*requirements))
     tox = folder.table("tox.ini", "testenv")
     if "deps" in tox and "commands" in tox and "pytest" not in packages:  # only tox knows what the tests need
-        return CommandSteps("tox.ini", _create_venv(["tox"]), [ACTIVATE, _build_tox_command(folder)])
+        return CommandSteps("tox.ini", _create_venv(folder, ["tox"]), [ACTIVATE, _build_tox_command(folder)])
 
     arguments = []
     is_package = folder.find("setup.py") or folder.table(PYPROJECT, "build-system")
@@ -205,7 +210,7 @@ def _use_venv(folder: ProjectFolder, test: str) -> CommandSteps:
     arguments += [f"--group {group}" for group in needed.groups]
     if test == PYTEST and "pytest" not in packages:
         arguments.append("pytest pytest-cov" if "--cov" in folder.read(*CONFIGURATION) else "pytest")
-    setup = _create_venv(arguments)
+    setup = _create_venv(folder, arguments)
     if source == "manage.py" and "ManifestStaticFilesStorage" in folder.read("*/settings.py"):
         setup.append(".venv/bin/python manage.py collectstatic --noinput")  # no page renders without the manifest
     return CommandSteps(source, setup, [ACTIVATE, *_choose_linters(folder, packages), test])
@@ -221,12 +226,13 @@ def _build_tox_command(folder: ProjectFolder) -> str:
     return "tox -e " + ",".join([*linters, "py"])
 
 
-def _create_venv(install_arguments: list[str]) -> list[str]:
+def _create_venv(folder: ProjectFolder, install_arguments: list[str]) -> list[str]:
     arguments = " ".join(install_arguments)
     if not arguments:
         return ["python3 -m venv .venv"]
     if which("uv"):
-        return ["uv venv -q --allow-existing", f"uv pip install -q -p .venv {arguments}"]
+        create = " ".join(["uv venv -q --allow-existing", *choose_python_options(folder)])
+        return [create, f"uv pip install -q -p .venv {arguments}"]
     upgrade = [".venv/bin/pip install -qU pip"] if "--group" in arguments else []  # an old pip has no --group
     return ["python3 -m venv .venv", *upgrade, f".venv/bin/pip install -q {arguments}"]
 
@@ -267,12 +273,14 @@ def _choose_linters(folder: ProjectFolder, packages: set[str]) -> list[str]:
         if package not in packages or is_neglected:
             continue
         calls = _find_calls(folder, linter)
-        arguments = next(filter(None, (_copy_arguments(folder, call) for call in calls)), "")
+        copied = [arguments for call in calls if (arguments := _copy_arguments(folder, call))]
         # A call that cannot be copied may check fewer files than the default does.
         is_configured = linter.sign and re.search(linter.sign, configuration)
         checks_everything = "" in calls if calls else is_configured
-        if arguments or checks_everything:
-            words = (linter.call, linter.options, arguments or linter.default_path)
+        if checks_everything and not copied:
+            copied = [linter.default_path]
+        for arguments in list(dict.fromkeys(copied))[: linter.runs_max]:
+            words = (linter.call, linter.options, arguments)
             commands.append(" ".join(filter(None, words)))
     return commands
 
@@ -280,7 +288,9 @@ def _choose_linters(folder: ProjectFolder, packages: set[str]) -> list[str]:
 def _find_calls(folder: ProjectFolder, linter: PythonLinter) -> list[str]:
     """Return the arguments of a linter's calls in CI and task files, without output options and simple variables."""
     variables = dict(ASSIGNMENT.findall(folder.automation))
-    lines = [line for line in folder.automation.splitlines() if f"{linter.call} " in line][:CALLS_MAX]
+    poe_commands = re.findall(r"'([^']*)'", str(folder.table(PYPROJECT, "tool", "poe", "tasks")))
+    commands = folder.automation.splitlines() + poe_commands
+    lines = [line[:LINE_MAX] for line in commands if f"{linter.call} " in line][:CALLS_MAX]
     calls = re.findall(rf"(?m){COMMAND_START}{linter.call} (?![<>=~])(.+)", "\n".join(lines))
     expanded = [VARIABLE.sub(lambda match: variables.get(match[1], match[0]), call) for call in calls]
     return [OUTPUT_OPTION.sub("", call).strip()[:LINE_MAX] for call in expanded]

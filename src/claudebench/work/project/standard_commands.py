@@ -32,7 +32,7 @@ def detect_cargo(folder: ProjectFolder) -> CommandSteps | None:
     workspace = next(workspaces, None)
     root = workspace or folder
     options = " --workspace" if workspace is folder else ""
-    if root.has_lock("Cargo.lock"):
+    if root.has_committed("Cargo.lock"):
         options += " --locked"  # otherwise Cargo repairs an outdated lock file, and passes
     # Some features and formatting options need the nightly compiler.
     if re.search(r"cargo (test|nextest).*--all-features", root.automation) and "nightly" not in root.ci:
@@ -94,7 +94,7 @@ def detect_ruby(folder: ProjectFolder) -> CommandSteps | None:
     check = []
     if "rubocop" in folder.ci and "rubocop" in folder.read("Gemfile", "*.gemspec"):
         check.append("bundle exec rubocop")
-    install = "BUNDLE_FROZEN=true bundle install" if folder.has_lock("Gemfile.lock") else "bundle install"
+    install = "BUNDLE_FROZEN=true bundle install" if folder.has_committed("Gemfile.lock") else "bundle install"
     # By default, all checkouts share their gems.
     setup = ["bundle config set --local path .bundle", install]
     return CommandSteps("Gemfile", setup, [*check, f"bundle exec {test}"])

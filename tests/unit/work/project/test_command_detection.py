@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from shutil import which
 from tempfile import mkdtemp
 
 import pytest
+from tests.support.git import create_repository, git
 from tests.support.tables import for_each_row
 
 from claudebench.work.project import folder
@@ -25,10 +27,12 @@ GO = "go test ./..."
 
 
 @pytest.fixture(autouse=True)
-def _only_uv_and_poetry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _only_git_uv_and_poetry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("uv", "poetry"):
         (tmp_path / name).touch(mode=0o755)
+    (tmp_path / "git").symlink_to(str(which("git")))
     monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("UV_PYTHON", raising=False)
 
 
 def create(parent: Path, files: dict[str, str]) -> Path:
@@ -47,11 +51,6 @@ def create(parent: Path, files: dict[str, str]) -> Path:
             {"pyproject.toml": PACKAGE, "uv.lock": "", "tests/test_a.py": ""},
             "uv sync --locked",
             f"uv run --locked --with pytest {PYTEST}",
-        ),
-        (
-            {"pyproject.toml": EXTRA, "uv.lock": "", ".gitignore": "uv.lock"},
-            f"{VENV} -e '.[test]'",
-            f"{ACTIVATE} {PYTEST}",
         ),
         (
             {"pyproject.toml": EXTRA, "poetry.lock": ""},
@@ -106,6 +105,44 @@ def test_without_uv_a_project_gets_its_own_environment(tmp_path: Path) -> None:
     assert propose(top).setup == "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]'"
 
 
+def test_a_lock_file_counts_only_once_it_is_committed(tmp_path: Path) -> None:
+    """A worktree lacks an untracked or staged lock file, and has a committed one even if it is ignored."""
+    top = create_repository(create(tmp_path, {"pyproject.toml": EXTRA, "uv.lock": ""}))
+    assert propose(top).setup == f"{VENV} -e '.[test]'"
+
+    git(top, "add", ".")
+    assert propose(top).setup == f"{VENV} -e '.[test]'"
+
+    git(top, "commit", "--message=lock")
+    (top / ".gitignore").write_text("uv.lock")
+    assert propose(top).setup == "uv sync --locked --extra test"
+
+
+@for_each_row(
+    ("settings", "files", "python"),
+    [
+        ("", {}, '"$(command -v python3)"'),
+        ('requires-python = ">=3.9"', {}, '"$(command -v python3)"'),
+        ('requires-python = ">=3.12"', {}, ""),
+        ('requires-python = ">=3.9,<3.11"', {}, ""),
+        ("", {".python-version": "3.13", CI: "python-version: 3.12"}, ""),
+        ("", {CI: "python-version: ['3.9', '3.12']\nruby: 3.20"}, "'>=3.9,<3.13'"),
+        ('requires-python = ">=3.10"', {CI: "python:\n  - 3.9\n  - 3.12"}, "'>=3.12,<3.13'"),
+        ('classifiers = ["Python :: 3.6", "Python :: 3.12"]', {"uv.lock": ""}, "'>=3.12,<3.13'"),
+    ],
+)
+def test_uv_gets_a_supported_python(tmp_path: Path, settings: str, files: dict[str, str], python: str) -> None:
+    """A pin comes first, then the versions that the project names, and then the user's Python if it is new enough."""
+    if not (tmp_path / "python3").exists():
+        (tmp_path / "python3.11").touch(mode=0o755)
+        (tmp_path / "python3").symlink_to("python3.11")
+    top = create(tmp_path, {"pyproject.toml": PACKAGE + settings, "test_a.py": "", **files})
+
+    first_step = propose(top).setup.split(" && ")[0]
+
+    assert first_step.partition(" -p ")[2] == python
+
+
 def test_cmake_is_preferred_to_make(tmp_path: Path) -> None:
     """Its optional tests are switched on, its output is ignored, and a run without tests fails."""
     files = {"CMakeLists.txt": 'option(SHOP_BUILD_TESTS "" OFF)\nenable_testing()', "Makefile": "test:"}
@@ -125,6 +162,8 @@ def test_cmake_is_preferred_to_make(tmp_path: Path) -> None:
         ("ruff", {"pyproject.toml": "[tool.ruff]", CI: "run: pytest"}, []),
         ("mypy", {"mypy.ini": "[mypy]\nfiles = src"}, ["mypy"]),
         ("mypy", {CI: "run: mypy --strict src/"}, ["mypy --strict src"]),
+        ("mypy", {"tox.ini": "types: mypy src\nall: mypy ."}, ["mypy src", "mypy ."]),
+        ("black", {"pyproject.toml": '[tool.poe.tasks]\nlint = "black --check src"'}, ["black --check src"]),
         ("black", {"Makefile": "CODE = src\nformat:\n\tblack $(CODE)"}, ["black --check src"]),
         ("flake8", {".flake8": "[flake8]", CI: "run: flake8 --select=E9"}, []),
         ("mypy", {CI: "run: mypy src;id", "src;id": ""}, []),
@@ -145,6 +184,9 @@ def test_python_linters_follow_the_project(
         ({"test": "jest", "lint": "eslint", "build": "tsup", "typecheck": "tsc"}, "", "build lint typecheck test"),
         ({"test": "jest", "lint": "eslint", "build": "tsup"}, "run: npm run lint && npm test", "lint test"),
         ({"test": "run-s test:*", "test:lint": "eslint", "test:unit": "jest"}, "", "test"),
+        ({"test": "pnpm run '/^test:.*/'", "test:lint": "eslint", "test:unit": "jest"}, "", "test"),
+        ({"test": "jest", "lint": "eslint"}, "run: npm test && concurrently npm:lint", "lint test"),
+        ({"test": "jest", "format": "dprint fmt", "prettier": "prettier --check ."}, "", "prettier test"),
         ({"test": "xo && ava", "lint": "xo"}, "", "test"),
         ({"test": "jest", "pretest": "npm run build", "build": "tsup", "types": "tsc"}, "", "test types"),
         ({"test": "jest", "lint": "eslint --fix", "build": "tsc -w"}, "", "test"),
