@@ -168,6 +168,41 @@ class BlockingGit:
         return ended.stdout, ended.stderr
 
 
+class BlockingGitSession:
+    """The part of `asyncio.subprocess.Process` that `Git.start` uses, for a git that only reads."""
+
+    def __init__(self, command: tuple[str, ...], env: dict[str, str]) -> None:
+        pipe = subprocess.PIPE
+        self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=env, start_new_session=True)
+        assert self._process.stdin
+        assert self._process.stdout
+        self._requests = self._process.stdin
+        self._replies = self._process.stdout
+        self.pid = self._process.pid
+        self.stdin = self
+        self.stdout = self
+
+    def write(self, request: bytes) -> None:
+        """Send a request."""
+        self._requests.write(request)
+        self._requests.flush()
+
+    def close(self) -> None:
+        """End git. A killed worker would never wait for it."""
+        self._process.communicate()
+
+    async def communicate(self) -> None:
+        """Return at once, because `close` has waited."""
+
+    async def readline(self) -> bytes:
+        """Return the next line."""
+        return self._replies.readline()
+
+    async def readexactly(self, size: int) -> bytes:
+        """Return the next bytes."""
+        return self._replies.read(size)
+
+
 def current_process() -> SimulatedProcess:
     """Return the process in which the caller runs."""
     process = asyncio.get_running_loop()
@@ -178,8 +213,8 @@ def current_process() -> SimulatedProcess:
 def simulate(monkeypatch: pytest.MonkeyPatch) -> None:
     """Route subprocesses and file locks through the current `SimulatedProcess` until the test ends."""
 
-    async def start_git(*command: str, env: dict[str, str], **_: Any) -> BlockingGit:
-        return BlockingGit(command, env)
+    async def start_git(*command: str, env: dict[str, str], **_: Any) -> BlockingGit | BlockingGitSession:
+        return BlockingGitSession(command, env) if "--batch-command" in command else BlockingGit(command, env)
 
     def flock(file: IO[str], operation: int) -> None:
         _flock(file, operation)

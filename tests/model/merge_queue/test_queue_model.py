@@ -13,6 +13,7 @@ from uuid import uuid4
 import pytest
 from tests.model.merge_queue.queue_model import RandomTeam
 from tests.model.merge_queue.simulation import simulate
+from tests.support.memory_folder import memory_folder
 
 from claudebench.client.client import Client
 from claudebench.work.merge_queue.checks import TreeChecker
@@ -21,7 +22,7 @@ from claudebench.work.merge_queue.view import SeriesReader
 from claudebench.work.model import CheckResult
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from claudebench.testing import Server
@@ -62,6 +63,12 @@ FAULTS = {
         (SeriesReader, "read", read_without_landings), "ran again|repeats|rejected", 30
     ),
 }
+
+
+@pytest.fixture
+def tmp_path(tmp_path: Path) -> Iterator[Path]:
+    with memory_folder(fallback=tmp_path) as folder:
+        yield folder
 
 
 def run_seeds(server: Server, folder: Path, seeds: Iterable[int]) -> Counter[str]:
