@@ -52,7 +52,7 @@ class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
     place: Annotated[
         str, Meta(max_length=FINDING_TEXT_MAX, description="A path, or words such as `the commit message`")
     ]
-    line: Annotated[int, Meta(ge=0, le=2**32, description="0 if the finding is not about a line")] = 0
+    line: Annotated[int, Meta(ge=0, le=2**32, description="0 if the finding is not about a line")]
     kind: Annotated[str, Meta(max_length=FINDING_TEXT_MAX, description="What is there, such as `a GitHub token`")]
 
     def __str__(self) -> str:

@@ -1666,7 +1666,7 @@ class ScreeningFinding(ApiType, kw_only=True):
     fingerprint: str
     place: str
     """A path, or words such as `the commit message`"""
-    line: int = 0
+    line: int
     """0 if the finding is not about a line"""
     kind: str
     """What is there, such as `a GitHub token`"""

@@ -195,7 +195,9 @@ def _limit(findings: list[ScreeningFinding]) -> list[ScreeningFinding]:
     findings = list(dict.fromkeys([*reversed(first_of_kind.values()), *reversed(first_in_place.values()), *findings]))
     shown = findings[: FINDINGS_MAX - 1]
     rest = [finding.fingerprint for finding in findings[len(shown) :]]
-    summary = ScreeningFinding(fingerprint=_fingerprint(*rest), place="the change", kind=f"{len(rest)} more findings")
+    summary = ScreeningFinding(
+        fingerprint=_fingerprint(*rest), place="the change", line=0, kind=f"{len(rest)} more findings"
+    )
     return [*shown, summary]
 
 

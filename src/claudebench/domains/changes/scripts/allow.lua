@@ -23,5 +23,5 @@ while #c.allowed > ALLOWED_MAX do table.remove(c.allowed, 1) end
 c.findings = nil
 c.updated_ms = now_ms
 save_change(c)
-end_question(t)
+resume_asking_task(t)
 return {emit_change(c, 'allowed', c.revision), cmsgpack.pack(c)}

@@ -24,5 +24,5 @@ enter_state(c, 'rejected', decision.reason)
 save_change(c)
 add_comment(t.n, decision.by, cjson.encode('The change was rejected in review: ' .. decision.reason))
 send_back(t, 'change rejected')
-if t.options.is_asking then end_question(t) end
+if t.options.is_asking then resume_asking_task(t) end
 return {emit_change(c, 'rejected', c.revision), cmsgpack.pack(c)}

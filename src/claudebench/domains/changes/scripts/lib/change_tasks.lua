@@ -10,7 +10,7 @@ local function release_if_held(t, why)
   release_or_fail(t, why)
 end
 
-local function end_question(t)
+local function resume_asking_task(t)
   drop_question(t)
   t.ready_ms = now_ms
   add_ready(t)
