@@ -19,7 +19,8 @@ async def test_the_agent_writes_the_message(backlog: Backlog) -> None:
     """The agent sees the maintainers' subjects. Its summary or its own commit is the message, also after a repair."""
     for subject in ("fix: round prices (#12)", "docs: explain prices"):
         git(backlog.shop, "commit", "--allow-empty", "--signoff", "-m", subject)
-    git(backlog.shop, "commit", "--allow-empty", "--author", "renovate[bot] <bot@example.com>", "-m", "Bump it")
+    for _ in range(101):
+        git(backlog.shop, "commit", "--allow-empty", "--author", "renovate[bot] <bot@example.com>", "-m", "Bump it")
     await backlog.add("if again; then rm bad; echo Repaired.; else touch a bad; report completed 'feat: add a'; fi")
     await backlog.add("touch b; git add b; git commit -qm 'feat: add b'")
     await backlog.add("touch c; echo 1 file changed")

@@ -11,7 +11,7 @@ from claudebench.work.merge_queue.commit_log import read_log
 if TYPE_CHECKING:
     from claudebench.work.git import Git
 
-COMMITS_READ = 100
+COMMITS_READ = 1_000  # bots can make hundreds in a row
 SUBJECTS_SHOWN = 8
 BOT = re.compile(r"\bbot\b|dependabot|renovate|github-actions", re.IGNORECASE)
 PULL_REQUEST_NUMBER = re.compile(r" \(#\d+\)$")  # the Git host adds it, and an agent would invent one

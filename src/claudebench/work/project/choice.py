@@ -90,7 +90,7 @@ class ProjectChoice:
         if self.is_new:
             options = ProjectCommands.of(self.project).options
             self.dialogue.show(
-                f"These commands have no recorded pass, so they may be wrong. Until they pass, name them: {options}"
+                f"These commands have not passed yet, and may be wrong. To try them later: claudebench work {options}"
             )
 
 

@@ -14,6 +14,7 @@ class NextStep(StrEnum):
     """What the user can do after a trial run. The value is the key that selects it."""
 
     USE = "u"
+    RETRY = "r"
     GO_BACK = "b"
     ASK_AGENT = "a"
     TYPE = "t"

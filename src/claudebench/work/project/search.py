@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 PASS_LINES_SHOWN = 6
+LOG_BYTES_MAX = 16 << 20
+NONE = "none"
 HOW_TO_CHOOSE = "Pass --setup CMD and --check CMD, or run `claudebench work` on a terminal, where an agent can help"
 
 
@@ -60,6 +62,7 @@ class CommandSearch:
         self._dialogue = dialogue
         self._agent = agent
         self._screener = ChangeScreener(checkout, commit)
+        self._log_path = checkout.common_dir / "claudebench-trial.log"
 
     async def run(self, setup: str | None, *, may_repair: bool) -> CommandTrial:
         """Return the trial of the chosen commands. It has failed only if the user holds the target to be broken.
@@ -92,18 +95,30 @@ class CommandSearch:
             check = "true"  # without a check, the setup would not run
         project = msgspec.structs.replace(self._project, setup=commands.setup, check=check)
         with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}"):
-            result = await Worktrees(self._checkout, project).run_check(self._commit)
+            result = await self._run_with_log(project)
         await self._screener.load_values()
         result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
         trial = CommandTrial(commands, result)
         if result.has_failed:
             self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
+            self._dialogue.show(f"The whole output is in {self._log_path}")
         elif commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
             self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN))
             if warning := warn_of_missing_tests(result.output):
                 self._dialogue.show(warning)
         return trial
+
+    async def _run_with_log(self, project: Project) -> CheckResult:
+        """Run the commands, and keep their output. Its end is often a coverage table, and not the failed test."""
+        self._log_path.touch(0o600)  # secrets are not masked in it
+        with self._log_path.open("wb", buffering=0) as log:
+
+            def write(output: bytes) -> None:
+                if log.tell() < LOG_BYTES_MAX:
+                    log.write(output)
+
+            return await Worktrees(self._checkout, project).run_check(self._commit, write)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
         directory = self._project.directory
@@ -124,7 +139,7 @@ class CommandSearch:
                 return earlier_pass
             if trial and step is NextStep.USE:
                 return trial
-            commands = await self._ask_agent(trial) if step is NextStep.ASK_AGENT else self._ask_for_commands()
+            commands = await self._next_commands(step, trial)
             if commands:
                 if trial and not trial.result.has_failed:
                     earlier_pass = trial
@@ -134,12 +149,20 @@ class CommandSearch:
             elif trial:  # the next question is about these, and not about the declined ones on the screen
                 self._dialogue.show(f"{trial.verdict} with the earlier commands:\n{trial.commands.describe()}")
 
+    async def _next_commands(self, step: NextStep, trial: CommandTrial | None) -> ProjectCommands | None:
+        if trial and step is NextStep.RETRY:
+            return trial.commands
+        if step is NextStep.ASK_AGENT:
+            return await self._ask_agent(trial)
+        return self._ask_for_commands(trial.commands if trial else ProjectCommands(setup="", check=""))
+
     def _ask_for_step(self, trial: CommandTrial | None, earlier_pass: CommandTrial | None) -> NextStep:
         steps = {}
         if trial and not trial.result.has_failed:
             steps[NextStep.USE] = "use these commands"
         elif trial and trial.commands.check:
-            steps[NextStep.USE] = "use these commands anyway, and wait until they pass"
+            steps[NextStep.RETRY] = "run these commands again"
+            steps[NextStep.USE] = "use these commands anyway; no task starts until they pass"
         if earlier_pass:
             steps[NextStep.GO_BACK] = f"go back to `{earlier_pass.commands.check}`, which has passed"
         steps[NextStep.ASK_AGENT] = f"let {self._agent.name} find the commands of your CI (up to {self._agent.limits})"
@@ -163,9 +186,14 @@ class CommandSearch:
             return None
         return commands if confirm_commands(self._dialogue, f"{self._agent.name} proposes", commands) else None
 
-    def _ask_for_commands(self) -> ProjectCommands | None:
-        setup = self._dialogue.ask("Command that prepares a new checkout, such as `npm ci` (Enter for none)")
-        check = self._dialogue.ask("Command that each change must pass, such as `make test` (Enter for none)")
+    def _ask_for_command(self, question: str, earlier: str) -> str:
+        hint = f"Enter keeps `{earlier}`; `{NONE}` removes it" if earlier else "Enter for none"
+        answer = self._dialogue.ask(f"{question} ({hint})") or earlier
+        return "" if answer == NONE else answer
+
+    def _ask_for_commands(self, earlier: ProjectCommands) -> ProjectCommands | None:
+        setup = self._ask_for_command("Setup command, which prepares a new checkout", earlier.setup)
+        check = self._ask_for_command("Check command, which each change must pass", earlier.check)
         if not check and not self._dialogue.confirm("Let work land unchecked?"):
             return None
         return ProjectCommands(setup=setup, check=check, directory=self._project.directory)

@@ -63,6 +63,9 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
     worktree.state.summary = summary
+    if call := ending.report.get("waitedFor"):  # the agent has finished without it, and may not mention that
+        attempt.reporter.report(attempt.job, "not approved", call)
+        attempt.job.log(f"Nobody approved this call, so it did not run: {call}")
 
 
 def _read_summary(job: Job, ending: Ending) -> str:

@@ -13,6 +13,8 @@ from claudebench.work.worktrees.directory import erase
 from claudebench.work.worktrees.tracked_files import TrackedFiles
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from claudebench.machine.project import Project
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
@@ -26,7 +28,9 @@ SETUP_CHANGED_FILES = (
 )
 
 
-async def check_commit(files: WorktreeDirectory, project: Project, commit: str) -> CheckResult:
+async def check_commit(
+    files: WorktreeDirectory, project: Project, commit: str, on_output: Callable[[bytes], None]
+) -> CheckResult:
     """Bring the check worktree to a commit, set it up if necessary, and run the check.
 
     A setup or check that changes a tracked file has failed.
@@ -45,12 +49,12 @@ async def check_commit(files: WorktreeDirectory, project: Project, commit: str) 
         await files.move_to(commit, base=commit)
     tracked = TrackedFiles(files)
     if not is_ready:
-        failure = await _set_up(files, project, tracked, digest, included)
+        failure = await _set_up(files, project, tracked, digest, included, on_output=on_output)
         if failure:
             return failure
     await asyncio.to_thread(caches.put_back)
 
-    result = await files.run(project.check, project, lambda _: None)
+    result = await files.run(project.check, project, on_output)
     differences = await tracked.compare()
     if changed := [file.path for file in differences if file.is_modified]:
         files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
@@ -61,11 +65,17 @@ async def check_commit(files: WorktreeDirectory, project: Project, commit: str) 
 
 
 async def _set_up(
-    files: WorktreeDirectory, project: Project, tracked: TrackedFiles, digest: str, included: list[str]
+    files: WorktreeDirectory,
+    project: Project,
+    tracked: TrackedFiles,
+    digest: str,
+    included: list[str],
+    *,
+    on_output: Callable[[bytes], None],
 ) -> CheckResult | None:
     """Run the setup, and return its failure, if any. `digest` is saved last, and only if later checks may reuse it."""
     try:
-        await files.set_up(project, "", included, task_files=[], on_output=lambda _: None)
+        await files.set_up(project, "", included, task_files=[], on_output=on_output)
     except SetupFailed as error:
         return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
     if project.setup:

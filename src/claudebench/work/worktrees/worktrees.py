@@ -506,14 +506,14 @@ class Worktrees:
                         await worktree.close()
                 return
 
-    async def run_check(self, commit: str) -> CheckResult:
+    async def run_check(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
         """Run the check on a commit, in the check worktree. This waits for other checks of the repository."""
         if not self.project.check:
             return CheckResult("unchecked")
         async with self._lock("check", branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self.check_path} is needed for the check; move it away")
-            return await check_commit(files, self.project, commit)
+            return await check_commit(files, self.project, commit, on_output)
 
     def list_untrimmed(self) -> list[StoredWorktree]:
         """Return the task worktrees that may still have their dependencies."""

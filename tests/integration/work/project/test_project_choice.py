@@ -153,6 +153,17 @@ async def test_a_passing_guess_stays_available(user: ScriptedUser) -> None:
     assert user.saved_check == "make test"
 
 
+async def test_a_failed_trial_can_be_read_and_repeated(user: ScriptedUser) -> None:
+    """Its whole output is in a file, and Enter keeps a command that the user does not want to change."""
+    commit_files(user.backlog.shop, {"Makefile": "test:\n\t@echo first; seq 9999; ! mkdir ~/ran\n"})
+    choice = await user.start("r", "t", "true", ENTER, "u")
+
+    log = user.backlog.shop / ".git/claudebench-trial.log"
+    assert user.screen.count(str(log)) == 1
+    assert log.read_text().startswith("first\n")
+    assert (choice.project.setup, user.saved_check) == ("true", "make test")
+
+
 async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
     """An empty check that an earlier version saved is no such choice."""
     remember(backlog.shop, Project(target="main"))
