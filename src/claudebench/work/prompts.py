@@ -22,6 +22,7 @@ SLOW_CHECK_S = 60  # if every agent ran a slower check, they would take the mach
 RULES = """\
 Work only in this directory. It is a Git worktree for this task alone, and has the finished work of other agents. \
 Leave your change in the files: you need not commit, and must not push, merge, rebase or switch branches.
+Follow the project's rules for contributors, for example about tests and changelog entries.
 {check}
 If the task cannot be done, or needs a decision that is not yours, do not guess: say so with the tool finish_task."""
 SUMMARY = """\

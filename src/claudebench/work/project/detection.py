@@ -40,6 +40,10 @@ AUXILIARY_FOLDER = re.compile(
     r"|vendor|(third|3rd)[-_]?party|external|deps|node_modules|venv|build|dist",
     re.IGNORECASE,
 )
+LINTER = re.compile(
+    r"(?<![\w.])(mypy|pyright|pyrefly|ty check|ruff|flake8|pylint|black|eslint|prettier|biome|clang-format|clang-tidy"
+    r"|golangci-lint|clippy|rubocop|phpstan|shellcheck)(?![\w.])"
+)
 
 
 class ProposedCommands(NamedTuple):
@@ -76,6 +80,19 @@ def propose(top: Path, directory: str = "") -> ProposedCommands:
         sources.append(str(folder.path / steps.source))
     # The members of a workspace have the same setup.
     return ProposedCommands(" && ".join(dict.fromkeys(setup)), " && ".join(check), ", ".join(sources))
+
+
+def find_omitted_linters(top: Path, directory: str, check: str) -> list[str]:
+    """Return the well-known linters that CI or tox names, and that neither a proposed check nor pre-commit runs."""
+    root = ProjectFolder(BoundedReader(top))
+    folder = root.enter(directory)
+    tox = folder.read("tox.ini") + str(folder.table("pyproject.toml", "tool", "tox"))
+    covered = [check, root.read(".pre-commit-config.yaml"), str(folder.table("package.json", "scripts"))]
+    if "tox -e" in check:
+        covered.append(tox)
+    if re.search(r"\bmake ", check):
+        covered.append(folder.read("Makefile"))
+    return sorted(set(LINTER.findall(f"{folder.ci}\n{tox}")) - set(LINTER.findall("\n".join(covered))))
 
 
 def find_project_directory(top: Path, subdirectory: str) -> str:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.errors import SettingsError
-from claudebench.work.model import quote_output
+from claudebench.work.model import list_names, quote_output
 from claudebench.work.project.agent_help import NoProposal
 from claudebench.work.project.check_output import shows_tests, warn_of_missing_tests
 from claudebench.work.project.commands import ProjectCommands
-from claudebench.work.project.detection import propose
+from claudebench.work.project.detection import find_omitted_linters, propose
 from claudebench.work.project.dialogue import NextStep
 from claudebench.work.screening.screener import ChangeScreener
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -129,7 +129,10 @@ class CommandSearch:
         setup = guess.setup if setup is None else setup
         commands = ProjectCommands(setup=setup, check=guess.check, directory=directory)
         self._dialogue.show(f"Guessed from {guess.source}:\n{commands.describe()}")
-        return await self.try_commands(commands)
+        trial = await self.try_commands(commands)
+        if omitted := find_omitted_linters(self._checkout.top, directory, guess.check):
+            self._dialogue.show(f"Warning: this check leaves out {list_names(omitted)}, which your CI seems to run.")
+        return trial
 
     async def _let_user_choose(self, trial: CommandTrial | None) -> CommandTrial:
         earlier_pass: CommandTrial | None = None

@@ -164,6 +164,15 @@ async def test_a_failed_trial_can_be_read_and_repeated(user: ScriptedUser) -> No
     assert (choice.project.setup, user.saved_check) == ("true", "make test")
 
 
+async def test_a_guess_names_the_linters_that_it_lacks(user: ScriptedUser) -> None:
+    """A linter that CI runs is pointed out, unless a hook runs it too."""
+    ci = {".github/workflows/test.yml": "- run: mypy\n- run: ruff check", ".pre-commit-config.yaml": "- id: ruff"}
+    commit_files(user.backlog.shop, {"Makefile": PASSING, **ci})
+    await user.start()
+
+    assert "leaves out mypy, which" in user.screen
+
+
 async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
     """An empty check that an earlier version saved is no such choice."""
     remember(backlog.shop, Project(target="main"))
