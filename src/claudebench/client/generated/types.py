@@ -2036,6 +2036,10 @@ class TaskComment(ApiType, kw_only=True):
     at: str
     guest: str | None = None
     """A colleague who wrote it; only their agents get it"""
+    is_instruction: bool | None = None
+    """Whether the task's user sent it in person"""
+    delivered: bool | None = None
+    """Whether an agent has received the instruction"""
 
 
 class TaskCounts(ApiType, kw_only=True):
@@ -2181,6 +2185,10 @@ class TaskQuestion(ApiType, kw_only=True):
     at: str
     guest: str | None = None
     """A colleague who wrote it; only their agents get it"""
+    is_instruction: bool | None = None
+    """Whether the task's user sent it in person"""
+    delivered: bool | None = None
+    """Whether an agent has received the instruction"""
     kind: str
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up"""
 

@@ -393,13 +393,15 @@ class TaskProgress(msgspec.Struct):
     message: str | UnsetType = UNSET
 
 
-class TaskComment(msgspec.Struct):
+class TaskComment(msgspec.Struct, rename="camel"):
     """A comment by a user or an agent session."""
 
     text: str
     by: str
     at: str
     guest: Annotated[str, Meta(description="A colleague who wrote it; only their agents get it")] | UnsetType = UNSET
+    is_instruction: Annotated[bool, Meta(description="Whether the task's user sent it in person")] | UnsetType = UNSET
+    delivered: Annotated[bool, Meta(description="Whether an agent has received the instruction")] | UnsetType = UNSET
 
 
 class TaskQuestion(TaskComment, kw_only=True):
