@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -21,6 +21,9 @@ OUTCOMES_MAX = 100  # in one call of `change.record`
 FINDINGS_MAX = 20  # of one revision
 FINDING_TEXT_MAX = 200
 REVISION_MAX = 1_000_000_000
+LINE_COMMENTS_MAX = 100  # that wait for one revision
+LINE_COMMENT_TEXT_MAX = 4_000  # characters
+LINE_COMMENT_CODE_MAX = 500
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
 RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
@@ -61,6 +64,16 @@ class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
         return f"{place} has {self.kind}"
 
 
+class LineComment(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A reviewer's comment on one line of a diff."""
+
+    path: Annotated[str, Meta(min_length=1, max_length=4_096, description="The file's path in the repository")]
+    line: Annotated[int, Meta(ge=0, le=2**32, description="The line's number; 0 for the whole file")]
+    side: Annotated[Literal["old", "new"], Meta(description="`old` for a line that the change deletes")] = "new"
+    code: Annotated[str, Meta(description="The line's content; a long one is shortened")] = ""
+    text: Annotated[str, Meta(min_length=1, max_length=LINE_COMMENT_TEXT_MAX, description="The comment")]
+
+
 class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """A change as the server stores it. A revision number of 0 means none."""
 
@@ -98,6 +111,18 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     ] = None
     findings: Annotated[list[ScreeningFinding], Meta(description="What keeps its latest work from landing")] = []
     allowed: Annotated[list[ScreeningFinding], Meta(description="The findings that the user has allowed")] = []
+    digest: Annotated[
+        str, Meta(description="Identifies the landed revision and its patch, as the stored diff shows it")
+    ] = ""
+    approved_by: Annotated[str, Meta(description="The user who has approved this digest")] = ""
+    merge_requested_by: Annotated[str, Meta(description="The user whose merge request waits for an executor")] = ""
+    merge_problem: Annotated[str, Meta(description="Why the last requested merge did not happen")] = ""
+    is_unpushed: Annotated[bool, Meta(description="It is merged into a local target, but not into the remote's")] = (
+        False
+    )
+    review_comments: Annotated[
+        list[LineComment], Meta(description="The line comments on the revision that was last rejected. Lists omit them")
+    ] = []
     updated_at: str = ""
 
     @property
@@ -157,6 +182,8 @@ class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     passed: Annotated[
         str, Meta(description="A digest of the latest published tree and of the commands that it has passed")
     ] = ""
+    target: Annotated[str, Meta(description="The branch into which its changes are merged")] = ""
+    has_executor: Annotated[bool, Meta(description="Whether a process now carries out the caller's decisions")] = False
 
 
 def change_id_of(task_id: str, created_at: str) -> str:

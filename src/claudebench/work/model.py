@@ -19,7 +19,7 @@ FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
 """The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix."""
 
 # Limits in bytes of JSON for what the server stores about a change.
-DIFF_BYTES_MAX = 200_000
+DIFF_BYTES_MAX = 900_000  # with the other details, this fits into one request of 1 MiB
 CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
 FILES_BYTES_MAX = 12_000
@@ -152,6 +152,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
         agent: the name of the program that made it, such as `claude`.
+        patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
 
     files: list[FileChange] = []
@@ -164,6 +165,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     check: CheckResult = CheckResult("unchecked")
     summary: str = ""
     agent: str = ""
+    patch_digest: str = ""
 
 
 def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
