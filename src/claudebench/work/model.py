@@ -136,12 +136,13 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         return self.state == "failed"
 
 
-class FileChange(msgspec.Struct, frozen=True):
+class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """A file, with its numbers of added and deleted lines."""
 
     path: str
     added: int
     deleted: int
+    is_generated: bool = False  # a lock file, for example; review shows it last
 
 
 class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):

@@ -367,6 +367,18 @@ class ChangeRecord(ApiType, kw_only=True):
     """What keeps its latest work from landing"""
     allowed: list[ScreeningFinding] = []
     """The findings that the user has allowed"""
+    digest: str = ""
+    """Identifies the landed revision and its patch, as the stored diff shows it"""
+    approved_by: str = ""
+    """The user who has approved this digest"""
+    merge_requested_by: str = ""
+    """The user whose merge request waits for an executor"""
+    merge_problem: str = ""
+    """Why the last requested merge did not happen"""
+    is_unpushed: bool = False
+    """It is merged into a local target, but not into the remote's"""
+    review_comments: list[LineComment] = []
+    """The line comments on the revision that was last rejected. Lists omit them"""
     updated_at: str = ""
 
 
@@ -443,6 +455,7 @@ class CodeChange(ApiType, kw_only=True):
     Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
     warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
     what the agent wrote about its work.     agent: the name of the program that made it, such as `claude`.
+    patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
 
     files: list[FileChange] = []
@@ -455,6 +468,7 @@ class CodeChange(ApiType, kw_only=True):
     check: CheckResult | None = None
     summary: str = ""
     agent: str = ""
+    patch_digest: str = ""
 
 
 class CommandInfo(ApiType, kw_only=True):
@@ -770,6 +784,7 @@ class FileChange(ApiType, kw_only=True):
     path: str
     added: int
     deleted: int
+    is_generated: bool = False
 
 
 class FinishedTask(ApiType, kw_only=True):
@@ -1058,6 +1073,21 @@ class LimitRule(ApiType, kw_only=True):
     rate: str
     burst: int
     key: str
+
+
+class LineComment(ApiType, kw_only=True):
+    """A reviewer's comment on one line of a diff."""
+
+    path: str
+    """The file's path in the repository"""
+    line: int
+    """The line's number; 0 for the whole file"""
+    side: str = "new"
+    """`old` for a line that the change deletes"""
+    code: str = ""
+    """The line's content; a long one is shortened"""
+    text: str
+    """The comment"""
 
 
 class ListedTask(ApiType, kw_only=True):
@@ -1697,6 +1727,10 @@ class SeriesRecord(ApiType, kw_only=True):
     """The last 20 target commits that it was built on, newest first"""
     passed: str = ""
     """A digest of the latest published tree and of the commands that it has passed"""
+    target: str = ""
+    """The branch into which its changes are merged"""
+    has_executor: bool = False
+    """Whether a process now carries out the caller's decisions"""
 
 
 class SessionContext(ApiType, kw_only=True):
