@@ -64,7 +64,7 @@ class ScreeningFinding(msgspec.Struct, frozen=True, kw_only=True):
         return f"{place} has {self.kind}"
 
 
-class LineComment(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class LineComment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A reviewer's comment on one line of a diff."""
 
     path: Annotated[str, Meta(min_length=1, max_length=4_096, description="The file's path in the repository")]
@@ -117,6 +117,7 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     approved_by: Annotated[str, Meta(description="The user who has approved this digest")] = ""
     merge_requested_by: Annotated[str, Meta(description="The user whose merge request waits for an executor")] = ""
     merge_problem: Annotated[str, Meta(description="Why the last requested merge did not happen")] = ""
+    merge_clone: Annotated[str, Meta(description="The clone that has last begun to merge it")] = ""
     is_unpushed: Annotated[bool, Meta(description="It is merged into a local target, but not into the remote's")] = (
         False
     )
@@ -184,6 +185,15 @@ class SeriesRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     ] = ""
     target: Annotated[str, Meta(description="The branch into which its changes are merged")] = ""
     has_executor: Annotated[bool, Meta(description="Whether a process now carries out the caller's decisions")] = False
+    pending_drops: Annotated[list[str], Meta(description="The dropped changes that wait for an executor")] = []
+
+
+class ExecutorLease(msgspec.Struct, rename="camel"):
+    """The reply to an executor's heartbeat."""
+
+    user: Annotated[str, Meta(description="The user whose merge requests it carries out")]
+    merge_clone: Annotated[str, Meta(description="The clone that merges: where that user's newest executor runs")]
+    position: Annotated[str, Meta(description="The position of the latest event")]
 
 
 def change_id_of(task_id: str, created_at: str) -> str:

@@ -11,24 +11,25 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeOutcome,
-    ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision, ChangedMember, CircuitInfo, CircuitPage, CodeChange,
-    CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision, ConsumerGroupDropResult,
-    ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls, Document, EmitResult,
-    EndedSession, EventListResult, EventSearchResult, EventWaitResult, FinishedTask, ForgottenFiles, FoundWorkspace,
-    GossipAccepted, GossipView, HaltList, HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed,
-    ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LockList, LockState,
-    LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
-    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
-    ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, RevokedAnswer, RunReport,
-    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding,
-    SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
-    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog,
-    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
-    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
-    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeFinishResult,
+    ChangeMergeResult, ChangeOutcome, ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision, ChangedMember,
+    CircuitInfo, CircuitPage, CodeChange, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision,
+    ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
+    Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, ExecutorLease,
+    FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health,
+    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer,
+    LeaseList, LimitPage, LineComment, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity,
+    PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep,
+    RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult,
+    ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult,
+    ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord, SessionContext,
+    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
+    SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment,
+    TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview,
+    TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
+    UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult,
+    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
+    WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -193,11 +194,17 @@ class AsyncBudgetCommands(AsyncCommandGroup):
 
 
 class AsyncChangeCommands(AsyncCommandGroup):
-    """The commands `change.*`. Right `person`: allow, drop, reject."""
+    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge."""
 
     async def allow(self, id: str, fingerprints: Sequence[str], **options: Unpack[CallOptions]) -> ChangeRecord:
         """Let a change land despite its findings, such as a test key. This ends its task's question."""
         return await self._run("change.allow", ChangeRecord, options, id=id, fingerprints=fingerprints)
+
+    async def approve(
+        self, id: str, digest: str, *, approved: bool | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRecord:
+        """Approve a landed revision as the user has read it, or withdraw the approval."""
+        return await self._run("change.approve", ChangeRecord, options, id=id, digest=digest, approved=approved)
 
     async def begin_rebuild(self, series: str, **options: Unpack[CallOptions]) -> SeriesRecord:
         """Give a series a new term. Calls with an earlier term are refused from then on."""
@@ -205,26 +212,57 @@ class AsyncChangeCommands(AsyncCommandGroup):
 
     async def confirm(
         self, series: str, term: int, revisions: Sequence[ChangeRevision], *, base: str | None = None,
-        **options: Unpack[CallOptions],
+        clone: str | None = None, **options: Unpack[CallOptions],
     ) -> ChangeConfirmResult:
         """Check that revisions are still accepted, just before a rebuild moves a branch."""
         return await self._run(
             "change.confirm", ChangeConfirmResult, options, series=series, term=term, revisions=revisions, base=base,
+            clone=clone,
         )
 
     async def drop(
         self, id: str, *, landed: ChangeOutcome | None = None, series: str | None = None,
-        instance_id: str | None = None, reason: str | None = None, **options: Unpack[CallOptions],
+        instance_id: str | None = None, digest: str | None = None, reason: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> ChangeRecord:
         """Keep a change from being merged, and cancel its task."""
         return await self._run(
             "change.drop", ChangeRecord, options, id=id, landed=landed, series=series, instanceId=instance_id,
-            reason=reason,
+            digest=digest, reason=reason,
         )
 
-    async def get(self, id: str, *, diff: bool | None = None, **options: Unpack[CallOptions]) -> ChangeRecord:
+    async def finish_drop(
+        self, series: str, term: int, id: str, is_merged: bool, **options: Unpack[CallOptions],
+    ) -> ChangeFinishResult:
+        """Finish a pending drop. Its task is cancelled, unless the target has the change."""
+        return await self._run(
+            "change.finish_drop", ChangeFinishResult, options, series=series, term=term, id=id, isMerged=is_merged,
+        )
+
+    async def finish_merge(
+        self, series: str, clone: str, revisions: Sequence[ChangeRevision], *, problem: str | None = None,
+        **options: Unpack[CallOptions],
+    ) -> ChangeFinishResult:
+        """Record that a merge has failed, or is not pushed yet. This ends its requests, and keeps the approvals."""
+        return await self._run(
+            "change.finish_merge", ChangeFinishResult, options, series=series, clone=clone, revisions=revisions,
+            problem=problem,
+        )
+
+    async def get(
+        self, id: str, *, diff: bool | None = None, revision: int | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeRecord:
         """Return a change with its details."""
-        return await self._run("change.get", ChangeRecord, options, id=id, diff=diff)
+        return await self._run("change.get", ChangeRecord, options, id=id, diff=diff, revision=revision)
+
+    async def heartbeat(
+        self, series: str, executor: str, clone: str, target: str, lease_ms: int, **options: Unpack[CallOptions],
+    ) -> ExecutorLease:
+        """Report that an executor is alive: a process that carries out its user's drops and merge requests."""
+        return await self._run(
+            "change.heartbeat", ExecutorLease, options, series=series, executor=executor, clone=clone, target=target,
+            leaseMs=lease_ms,
+        )
 
     async def list(
         self, *, series: str | None = None, ids: Sequence[str] | None = None, details: bool | None = None,
@@ -245,14 +283,21 @@ class AsyncChangeCommands(AsyncCommandGroup):
         )
 
     async def reject(
-        self, id: str, reason: str, *, landed: ChangeOutcome | None = None, series: str | None = None,
-        instance_id: str | None = None, **options: Unpack[CallOptions],
+        self, id: str, *, landed: ChangeOutcome | None = None, series: str | None = None,
+        instance_id: str | None = None, digest: str | None = None, reason: str | None = None,
+        comments: Sequence[LineComment] | None = None, **options: Unpack[CallOptions],
     ) -> ChangeRecord:
         """Request another revision of a change. Its task is reopened, and its unfinished dependents wait again."""
         return await self._run(
-            "change.reject", ChangeRecord, options, id=id, reason=reason, landed=landed, series=series,
-            instanceId=instance_id,
+            "change.reject", ChangeRecord, options, id=id, landed=landed, series=series, instanceId=instance_id,
+            digest=digest, reason=reason, comments=comments,
         )
+
+    async def request_merge(
+        self, changes: Sequence[ReviewedChange], **options: Unpack[CallOptions],
+    ) -> ChangeMergeResult:
+        """Request the merge of approved changes. The user's executor carries it out, now or when it starts."""
+        return await self._run("change.request_merge", ChangeMergeResult, options, changes=changes)
 
     async def update(
         self, task_id: str, epoch: int, series: str,

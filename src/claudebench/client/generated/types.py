@@ -299,6 +299,17 @@ class ChangeConfirmResult(ApiType, kw_only=True):
     refused: list[str]
 
 
+class ChangeFinishResult(ApiType, kw_only=True):
+    """The reply to an executor's report. It has no fields."""
+
+
+
+class ChangeMergeResult(ApiType, kw_only=True):
+    """The user whose executor carries out the merge."""
+
+    user: str
+
+
 class ChangeOutcome(ApiType, kw_only=True):
     """What a rebuild has done to a change, or has found in git.
 
@@ -375,6 +386,8 @@ class ChangeRecord(ApiType, kw_only=True):
     """The user whose merge request waits for an executor"""
     merge_problem: str = ""
     """Why the last requested merge did not happen"""
+    merge_clone: str = ""
+    """The clone that has last begun to merge it"""
     is_unpushed: bool = False
     """It is merged into a local target, but not into the remote's"""
     review_comments: list[LineComment] = []
@@ -394,6 +407,8 @@ class ChangeRevision(ApiType, kw_only=True):
     id: str
     revision: int
     epoch: int | None = None
+    digest: str | None = None
+    """The user's request to merge this digest must stand"""
 
 
 class ChangedMember(ApiType, kw_only=True):
@@ -749,6 +764,17 @@ class EventWaitResult(ApiType, kw_only=True):
     passed: bool
     position: str
     behind: list[EventReader]
+
+
+class ExecutorLease(ApiType, kw_only=True):
+    """The reply to an executor's heartbeat."""
+
+    user: str
+    """The user whose merge requests it carries out"""
+    merge_clone: str
+    """The clone that merges: where that user's newest executor runs"""
+    position: str
+    """The position of the latest event"""
 
 
 class FailedDeliveries(ApiType, kw_only=True):
@@ -1545,6 +1571,15 @@ class ResumeResult(ApiType, kw_only=True):
     waiting_exact: bool
 
 
+class ReviewedChange(ApiType, kw_only=True):
+    """A change as the user has read it."""
+
+    id: str
+    """Id of the change, or of its task"""
+    digest: str
+    """The change's `digest` when the user read it"""
+
+
 class RevokedAnswer(ApiType, kw_only=True):
     """The calls that need an approval again."""
 
@@ -1731,6 +1766,8 @@ class SeriesRecord(ApiType, kw_only=True):
     """The branch into which its changes are merged"""
     has_executor: bool = False
     """Whether a process now carries out the caller's decisions"""
+    pending_drops: list[str] = []
+    """The dropped changes that wait for an executor"""
 
 
 class SessionContext(ApiType, kw_only=True):

@@ -9,6 +9,9 @@
 --   queued_ms       since when it has been queued or checking
 --   is_unaccepted   it was dropped, but the target has it
 --   listed_in       the series whose list has it
+--   details_revision, details_digest   the landed revision that the latest details describe, and its digest
+--   earlier_revisions                  the other landed revisions whose details are kept, newest first
+--   last_rejection  a hash of the last rejection, to recognise a double click
 local CHANGE_ID_LENGTH = 12
 local CLOSED_CHANGES_MAX = 10000
 local CLOSED_DETAILS_MAX = 200
@@ -96,7 +99,15 @@ local function store_change(c)
   redis.call('HSET', k_changerecords, c.id, cmsgpack.pack(c))
 end
 
+local function withdraw_approval(c)
+  c.approved_by = nil
+  c.merge_requested_by = nil
+end
+
 local function enter_state(c, state, reason)
+  if state ~= 'merged' then c.approved_by = nil end
+  c.merge_requested_by = nil
+  c.merge_problem = nil
   c.state = state
   c.reason = reason or ''
   c.is_unaccepted = nil

@@ -236,7 +236,8 @@ KEYS: dict[str, Key] = {
             "changedetails",
             "change_details:{id}",
             "hash",
-            "One change's `details` (JSON) and `diff`. The last 200 closed changes keep them for 7 days.",
+            "One change's `details` (JSON), `diff` and line `comments`, and up to three earlier revisions. "
+            "The last 200 closed changes keep their details and diff for up to 7 days.",
         ),
         Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),
         Key("serieschanges", "open_changes:{series}", "zset", "Like `open_changes`, but for one series."),

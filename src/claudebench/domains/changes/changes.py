@@ -14,7 +14,7 @@ from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.context import Context
 from claudebench.domains.changes import model
 from claudebench.domains.changes.store import ChangeStore
-from claudebench.work.change import ChangeRecord, ChangeState, SeriesRecord
+from claudebench.work.change import ChangeRecord, ChangeState, ExecutorLease, SeriesRecord
 
 
 class ChangeTransition(EventPayload):
@@ -42,6 +42,14 @@ EVENTS = (
     EventType("change.check_failed", "a revision failed the check, or the remote refused it", ChangeTransition),
     EventType("change.allowed", "the user allowed the findings that had stopped a change", ChangeTransition),
     EventType("change.landed", "a revision entered its series", ChangeTransition),
+    EventType(
+        "change.refreshed", "a landed revision's stored diff was replaced with a different one", ChangeTransition
+    ),
+    EventType("change.approved", "the user approved a revision", ChangeTransition),
+    EventType("change.unapproved", "the user withdrew an approval", ChangeTransition),
+    EventType("change.merge_requested", "the user requested the merge of an approved revision", ChangeTransition),
+    EventType("change.merge_failed", "a requested merge did not happen", ChangeTransition),
+    EventType("change.merged_locally", "a revision reached a local target, and is not pushed yet", ChangeTransition),
     EventType("change.rejected", "the user requested another revision of a change", ChangeTransition),
     EventType("change.evicted", "a change left its series, and its task was reopened", ChangeTransition),
     EventType("change.probably_merged", "the target gained nearly all the lines of a change", ChangeTransition),
@@ -56,6 +64,7 @@ async def get(request: model.ChangeGetRequest, context: Context, changes: Change
     """Return a change with its details.
 
     A merged or dropped change loses its details after 7 days, or when 200 later ones have been merged or dropped.
+    With a diff of over 200 kB, it loses them after an hour. An open change keeps up to three earlier landed revisions.
     """
     return await changes.get(context.workspace, request)
 
@@ -66,7 +75,7 @@ async def list_(request: model.ChangeListRequest, context: Context, changes: Cha
 
     A dropped change that has reached the target is listed too, until the user drops it again.
     """
-    return await changes.list(context.workspace, request)
+    return await changes.list(context.workspace, request, context.identity.member)
 
 
 @handler("change.update", right="work", idempotent=True)
@@ -105,7 +114,10 @@ async def record(
 
 @handler("change.reject", right="person")
 async def reject(request: model.ChangeRejectRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
-    """Request another revision of a change. Its task is reopened, and its unfinished dependents wait again."""
+    """Request another revision of a change. Its task is reopened, and its unfinished dependents wait again.
+
+    The line comments of several rejections add up until the next revision lands.
+    """
     origin = context.origin(request.instance_id or "")
     by = context.identity.name_author(origin.actor)
     return context.record_change(await changes.reject(origin, request, by))
@@ -116,7 +128,8 @@ async def drop(request: model.ChangeDropRequest, context: Context, changes: Chan
     """Keep a change from being merged, and cancel its task.
 
     Each unfinished dependent gets a question: answer it to continue without the change, or cancel that task.
-    A change that is probably merged is only closed, and its task stays completed.
+    A change that is probably merged is only closed, and its task stays completed. With `digest`, a completed task
+    is cancelled only when an executor has found that the user has not merged the change by hand.
     """
     return context.record_change(await changes.drop(context.origin(request.instance_id or ""), request))
 
@@ -130,4 +143,49 @@ async def allow(request: model.ChangeAllowRequest, context: Context, changes: Ch
     return context.record_change(await changes.allow(context.origin(), request))
 
 
-COMMANDS = (get, list_, update, begin_rebuild, confirm, record, reject, drop, allow)
+@handler("change.approve", right="person")
+async def approve(request: model.ChangeApproveRequest, context: Context, changes: ChangeStore) -> ChangeRecord:
+    """Approve a landed revision as the user has read it, or withdraw the approval.
+
+    A new digest, a rejection, a drop or an eviction ends the approval.
+    """
+    return context.record_change(await changes.approve(context.origin(), request))
+
+
+@handler("change.request_merge", right="person")
+async def request_merge(
+    request: model.ChangeMergeRequest, context: Context, changes: ChangeStore
+) -> model.ChangeMergeResult:
+    """Request the merge of approved changes. The user's executor carries it out, now or when it starts.
+
+    If one change is refused, none is requested. An empty list only checks that the caller may merge.
+    """
+    return context.record_change(await changes.request_merge(context.origin(), request))
+
+
+@handler("change.heartbeat", right="work", changes=False)
+async def heartbeat(request: model.ChangeHeartbeatRequest, context: Context, changes: ChangeStore) -> ExecutorLease:
+    """Report that an executor is alive: a process that carries out its user's drops and merge requests."""
+    return await changes.heartbeat(context.origin(), request)
+
+
+@handler("change.finish_merge", right="work", idempotent=True)
+async def finish_merge(
+    request: model.ChangeFinishMergeRequest, context: Context, changes: ChangeStore
+) -> model.ChangeFinishResult:
+    """Record that a merge has failed, or is not pushed yet. This ends its requests, and keeps the approvals."""
+    return context.record_change(await changes.finish_merge(context.origin(), request))
+
+
+@handler("change.finish_drop", right="work", idempotent=True)
+async def finish_drop(
+    request: model.ChangeFinishDropRequest, context: Context, changes: ChangeStore
+) -> model.ChangeFinishResult:
+    """Finish a pending drop. Its task is cancelled, unless the target has the change."""
+    return context.record_change(await changes.finish_drop(context.origin(), request))
+
+
+COMMANDS = (
+    get, list_, update, begin_rebuild, confirm, record, reject, drop, allow, approve, request_merge, heartbeat,
+    finish_merge, finish_drop,
+)  # fmt: skip

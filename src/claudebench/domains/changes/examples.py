@@ -9,6 +9,8 @@ from msgspec import to_builtins
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.work.change import ChangeRecord
+from claudebench.work.model import CodeChange
+from claudebench.work.review.digest import digest_revision
 
 ID = "9f2c41d07be3"
 SERIES = "shared/main"
@@ -22,7 +24,8 @@ CLAIMED: tuple[tuple[str, dict[str, Any]], ...] = (
 QUEUED = (*CLAIMED, ("change.update", UPDATE))
 BEGUN = (("change.begin_rebuild", {"series": SERIES}),)
 CONFIRM = {"series": SERIES, "term": 1, "revisions": [{"id": ID, "revision": 1}]}
-RECORD = {"series": SERIES, "term": 1, "outcomes": [{"id": ID, "title": TITLE, "state": "landed", "revision": 1}]}
+OUTCOME = {"id": ID, "title": TITLE, "state": "landed", "revision": 1}
+RECORD = {"series": SERIES, "term": 1, "outcomes": [OUTCOME]}
 REJECT = {"id": "t-1", "reason": "Mention the new option"}
 FINDING = {
     "fingerprint": "5d41402abc4b2a76b9719d911017c592",
@@ -36,12 +39,23 @@ STOPPED = (
     ("task.ask", {"id": "t-1", "epoch": 1, "question": "Is this key only for tests?"}),
 )
 ALLOW = {"id": "t-1", "fingerprints": [FINDING["fingerprint"]]}
+LANDED = (*BEGUN, ("change.record", RECORD | {"outcomes": [OUTCOME | {"details": {}}]}))
+REVIEWED = {"id": ID, "digest": digest_revision(1, CodeChange())}
+APPROVED = (*LANDED, ("change.approve", REVIEWED))
+CLONE = "clone/7c1e09b2d4a6f358"
+HEARTBEAT = {"series": SERIES, "executor": "3fa85f64", "clone": CLONE, "target": "main", "leaseMs": 8_000}
+FINISH_MERGE = {"series": SERIES, "clone": CLONE, "revisions": CONFIRM["revisions"]}
+FINISH_DROP = {"series": SERIES, "term": 1, "id": ID, "isMerged": False}
 
 _RECORD = ChangeRecord(id=ID, task_id="t-1", series=SERIES, title=TITLE, updated_at="2026-03-01T09:00:05.000Z")
 _QUEUED = to_builtins(_RECORD) | {"state": "queued", "revision": 1}
 _REJECTED = _QUEUED | {"state": "rejected", "rejectedRevision": 1, "rejections": 1, "reason": REJECT["reason"]}
 _DROPPED = _QUEUED | {"state": "dropped", "removedRevision": 1, "droppedRevision": 1, "rejections": 1}
 _ALLOWED = _QUEUED | {"state": "working", "allowed": [FINDING]}
+_APPROVED = (
+    OUTCOME | REVIEWED | {"series": SERIES, "landedRevision": 1, "approvedBy": "owner", "updatedAt": _RECORD.updated_at}
+)
+_LEASE = {"user": "owner", "mergeClone": CLONE, "position": "1-1"}
 _SERIES = {"name": SERIES, "term": 1}
 
 EXAMPLES = {
@@ -62,6 +76,20 @@ EXAMPLES = {
         (Example("a queued change", REJECT, _REJECTED, given=QUEUED),), errors=(NotFound, Conflict, LimitReached)
     ),
     "change.allow": CommandDocs((Example("a test key", ALLOW, _ALLOWED, given=STOPPED),), errors=(NotFound, Conflict)),
+    "change.approve": CommandDocs(
+        (Example("a landed change", REVIEWED, _APPROVED, given=LANDED),), errors=(NotFound, Conflict)
+    ),
+    "change.request_merge": CommandDocs(
+        (Example("one change", {"changes": [REVIEWED]}, {"user": "owner"}, given=APPROVED),),
+        errors=(NotFound, Conflict),
+    ),
+    "change.heartbeat": CommandDocs(
+        (Example("the only executor", HEARTBEAT, _LEASE, given=LANDED),), errors=(LimitReached,)
+    ),
+    "change.finish_merge": CommandDocs((Example("merged, not pushed", FINISH_MERGE, {}, given=APPROVED),)),
+    "change.finish_drop": CommandDocs(
+        (Example("an unmerged change", FINISH_DROP, {}, given=(*LANDED, ("change.drop", REVIEWED))),), errors=(Stale,)
+    ),
     "change.drop": CommandDocs(
         (Example("a queued change", {"id": "t-1"}, _DROPPED, given=QUEUED),), errors=(NotFound, Conflict)
     ),

@@ -8,9 +8,10 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.core.rpc.envelope import InstanceId
-from claudebench.domains.tasks.model import MESSAGE_MAX, Id, Message, TaskId
+from claudebench.domains.tasks.model import MESSAGE_MAX, Id, TaskId
 from claudebench.work.change import (
     FINDINGS_MAX,
+    LINE_COMMENTS_MAX,
     OUTCOMES_MAX,
     ChangeId,
     ChangeOutcome,
@@ -18,6 +19,7 @@ from claudebench.work.change import (
     ChangeState,
     CommitId,
     Fingerprint,
+    LineComment,
     RevisionNumber,
     ScreeningFinding,
     SeriesRecord,
@@ -47,6 +49,8 @@ WrittenSeries = Annotated[
 ]
 Term = Annotated[int, Meta(ge=1, le=2**53, description="The term that `change.begin_rebuild` returned")]
 Count = Annotated[int, Meta(ge=0, le=2**53)]
+ChangeDigest = Annotated[str, Meta(max_length=64, description="The change's `digest` when the user read it")]
+CloneName = Annotated[str, Meta(max_length=64, description="Identifies the caller's clone of the repository")]
 PageCursor = Annotated[str, Meta(pattern=r"^[0-9]{1,14}$(?!\n)", extra={"form": "the nextCursor of the previous page"})]
 
 
@@ -56,6 +60,10 @@ class ChangeRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, 
 class ChangeGetRequest(ChangeRequest):
     id: ChangeOrTaskId
     diff: Annotated[bool, Meta(description="Include the diff")] = False
+    revision: Annotated[
+        RevisionNumber,
+        Meta(description="Return this landed revision's details, diff and digest; 0 for the latest details"),
+    ] = 0
 
 
 class ChangeListRequest(ChangeRequest):
@@ -99,6 +107,9 @@ class ChangeRevision(ChangeRequest):
     id: ChangeId
     revision: RevisionNumber
     epoch: Count | None = None
+    digest: Annotated[ChangeDigest | None, Meta(description="The user's request to merge this digest must stand")] = (
+        None
+    )
 
 
 class ChangeConfirmRequest(ChangeRequest):
@@ -106,6 +117,7 @@ class ChangeConfirmRequest(ChangeRequest):
     term: Term
     revisions: Annotated[list[ChangeRevision], Meta(max_length=IDS_MAX, description="The revisions to publish")]
     base: Annotated[CommitId | None, Meta(description="The target commit that the series is built on")] = None
+    clone: CloneName = ""
 
 
 class ChangeRecordRequest(ChangeRequest):
@@ -129,6 +141,7 @@ class ChangeDecisionRequest(ChangeRequest, kw_only=True):
     landed: Annotated[ChangeOutcome | None, Meta(description="The change as git shows it; recorded first")] = None
     series: Annotated[SeriesName | None, Meta(description="The series in which `landed` was found")] = None
     instance_id: Annotated[InstanceId | None, Meta(description="The author of the comment on the task")] = None
+    digest: Annotated[ChangeDigest | None, Meta(description="Fail if the change has another digest by now")] = None
 
     def __post_init__(self) -> None:
         if not self.landed:
@@ -143,7 +156,13 @@ class ChangeDecisionRequest(ChangeRequest, kw_only=True):
 
 
 class ChangeRejectRequest(ChangeDecisionRequest, kw_only=True):
-    reason: Annotated[Message, Meta(description="What the agent should change")]
+    reason: Annotated[str, Meta(max_length=MESSAGE_MAX, description="What the agent should change")] = ""
+    comments: Annotated[list[LineComment], Meta(max_length=LINE_COMMENTS_MAX, description="Comments on lines")] = []
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not self.reason.strip() and not self.comments:
+            raise ValueError("Send a `reason` or `comments`, so that the agent knows what to change")
 
 
 class ChangeDropRequest(ChangeDecisionRequest, kw_only=True):
@@ -156,6 +175,47 @@ class ChangeAllowRequest(ChangeRequest):
         list[Fingerprint],
         Meta(min_length=1, max_length=FINDINGS_MAX, description="The fingerprints of all its findings, in their order"),
     ]
+
+
+class ReviewedChange(ChangeRequest):
+    """A change as the user has read it."""
+
+    id: ChangeOrTaskId
+    digest: ChangeDigest
+
+
+class ChangeApproveRequest(ChangeRequest):
+    id: ChangeOrTaskId
+    digest: ChangeDigest
+    approved: Annotated[bool, Meta(description="False withdraws the approval, and a merge request with it")] = True
+
+
+class ChangeMergeRequest(ChangeRequest):
+    changes: Annotated[list[ReviewedChange], Meta(max_length=IDS_MAX, description="The approved changes to merge")]
+
+
+class ChangeHeartbeatRequest(ChangeRequest):
+    series: WrittenSeries
+    executor: Annotated[str, Meta(min_length=1, max_length=64, description="A random id of the calling process")]
+    clone: CloneName
+    target: Annotated[str, Meta(max_length=500, description="The name of the target branch")]
+    lease_ms: Annotated[int, Meta(ge=0, le=60_000, description="How long it counts as alive; 0 when it stops")]
+
+
+class ChangeFinishMergeRequest(ChangeRequest):
+    series: WrittenSeries
+    clone: CloneName
+    revisions: Annotated[list[ChangeRevision], Meta(max_length=IDS_MAX, description="The revisions of the merge")]
+    problem: Annotated[
+        str, Meta(description="Why the local target lacks them; a long text is shortened. Empty if it has them")
+    ] = ""
+
+
+class ChangeFinishDropRequest(ChangeRequest):
+    series: WrittenSeries
+    term: Term
+    id: Annotated[ChangeId, Meta(description="One of the series' `pendingDrops`")]
+    is_merged: Annotated[bool, Meta(description="Whether the target has the change, or probably has it")]
 
 
 def _check_outcome(outcome: ChangeOutcome) -> None:
@@ -177,6 +237,16 @@ class ChangeConfirmResult(msgspec.Struct):
     """The ids of the changes whose revisions must not be published."""
 
     refused: list[str]
+
+
+class ChangeMergeResult(msgspec.Struct):
+    """The user whose executor carries out the merge."""
+
+    user: str
+
+
+class ChangeFinishResult(msgspec.Struct):
+    """The reply to an executor's report. It has no fields."""
 
 
 class ChangeRecordResult(msgspec.Struct):

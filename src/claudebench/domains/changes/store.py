@@ -15,8 +15,18 @@ from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.changes import model
 from claudebench.domains.tasks.model import MESSAGE_MAX
 from claudebench.guard.secrets.redaction import masked
-from claudebench.work.change import ChangeRecord, ChangeState, ScreeningFinding, SeriesRecord
+from claudebench.work.change import (
+    LINE_COMMENT_CODE_MAX,
+    LINE_COMMENT_TEXT_MAX,
+    ChangeRecord,
+    ChangeState,
+    ExecutorLease,
+    LineComment,
+    ScreeningFinding,
+    SeriesRecord,
+)
 from claudebench.work.model import DIFF_BYTES_MAX, CodeChange, fit
+from claudebench.work.review.digest import digest_revision
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -33,13 +43,20 @@ RECORD = LuaScript(__package__, "record")
 REJECT = LuaScript(__package__, "reject")
 DROP = LuaScript(__package__, "drop")
 ALLOW = LuaScript(__package__, "allow")
-SCRIPTS = (GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP, ALLOW)
+APPROVE = LuaScript(__package__, "approve")
+REQUEST_MERGE = LuaScript(__package__, "request_merge")
+HEARTBEAT = LuaScript(__package__, "heartbeat")
+FINISH_MERGE = LuaScript(__package__, "finish_merge")
+FINISH_DROP = LuaScript(__package__, "finish_drop")
+SCRIPTS = (
+    GET, LIST, MEASURE, UPDATE, BEGIN_REBUILD, CONFIRM, RECORD, REJECT, DROP, ALLOW, APPROVE, REQUEST_MERGE, HEARTBEAT,
+    FINISH_MERGE, FINISH_DROP,
+)  # fmt: skip
 DETAILS_BYTES_MAX = 65_536  # without the diff
 TITLE_MAX = 500  # characters
 COMMITS_MAX = 100
 CHECK_MAX_S = 7 * 86_400  # keeps an invented duration from overflowing the total
 _pack = msgspec.msgpack.Encoder().encode
-_decode_series = msgspec.msgpack.Decoder(SeriesRecord).decode
 
 
 class PackedDetails(msgspec.Struct):
@@ -49,6 +66,7 @@ class PackedDetails(msgspec.Struct):
     diff: str
     check_ms: int
     batch: str
+    digest: str | None  # of a landed revision
 
 
 class PackedUpdate(msgspec.Struct):
@@ -88,6 +106,8 @@ class PackedDecision(msgspec.Struct):
     by: str
     series: str | None
     landed: PackedOutcome | None
+    digest: str | None
+    comments: list[LineComment] = []
 
 
 class MergeQueueFigures(NamedTuple):
@@ -108,16 +128,17 @@ class ChangeStore:
     connection: Connection
 
     async def get(self, workspace: str, request: model.ChangeGetRequest) -> ChangeRecord:
-        return _read_record(*await self.connection.run(GET, workspace, "", request.id, int(request.diff)))
+        reply = await self.connection.run(GET, workspace, "", request.id, int(request.diff), request.revision)
+        return _read_record(*reply)
 
-    async def list(self, workspace: str, request: model.ChangeListRequest) -> model.ChangePage:
-        arguments = (request.series or "", _pack(request.ids), int(request.details), request.cursor or 0)
+    async def list(self, workspace: str, request: model.ChangeListRequest, member: str = "") -> model.ChangePage:
+        arguments = (request.series or "", _pack(request.ids), int(request.details), request.cursor or 0, member)
         series, next_cursor, rows = await self.connection.run(LIST, workspace, "", *arguments)
         page = model.ChangePage([_read_record(*row) for row in rows])
         if next_cursor:
             page.next_cursor = str(next_cursor)
         if request.series:
-            page.series = _decode_series(series) if series else SeriesRecord(name=request.series)
+            page.series = _read_series(series) if series else SeriesRecord(name=request.series)
         return page
 
     async def measure(self, workspace: str) -> MergeQueueFigures:
@@ -137,15 +158,15 @@ class ChangeStore:
             details=_pack_details(request.details),
             findings=request.findings,
         )
-        position, record, details = await self.connection.change(UPDATE, origin, _pack(update))
-        return Change(position.decode(), _read_record(record, details))
+        position, record, details, comments = await self.connection.change(UPDATE, origin, _pack(update))
+        return Change(position.decode(), _read_record(record, details, comments))
 
     async def begin_rebuild(self, origin: Origin, series: str) -> Change[SeriesRecord]:
         position, record = await self.connection.change(BEGIN_REBUILD, origin, series)
-        return Change(position.decode(), _decode_series(record))
+        return Change(position.decode(), _read_series(record))
 
     async def confirm(self, origin: Origin, request: model.ChangeConfirmRequest) -> Change[model.ChangeConfirmResult]:
-        arguments = (request.series, request.term, request.base or "", _pack(request.revisions))
+        arguments = (request.series, request.term, request.base or "", _pack(request.revisions), request.clone)
         position, refused = await self.connection.change(CONFIRM, origin, *arguments)
         return Change(position.decode(), model.ChangeConfirmResult([change_id.decode() for change_id in refused]))
 
@@ -156,19 +177,51 @@ class ChangeStore:
         return Change(position.decode(), model.ChangeRecordResult([change_id.decode() for change_id in ignored]))
 
     async def reject(self, origin: Origin, request: model.ChangeRejectRequest, by: str) -> Change[ChangeRecord]:
-        position, record = await self.connection.change(REJECT, origin, _pack_decision(request, by))
-        return Change(position.decode(), _read_record(record))
+        decision = _pack_decision(request, by)
+        decision.comments = [_mask_comment(comment) for comment in request.comments]
+        if not decision.reason.strip():
+            decision.reason = "See the line comments."
+        position, record, comments = await self.connection.change(REJECT, origin, _pack(decision))
+        return Change(position.decode(), _read_record(record, comments=comments))
 
     async def drop(self, origin: Origin, request: model.ChangeDropRequest) -> Change[ChangeRecord]:
-        position, record = await self.connection.change(DROP, origin, _pack_decision(request))
+        position, record = await self.connection.change(DROP, origin, _pack(_pack_decision(request)))
         return Change(position.decode(), _read_record(record))
 
     async def allow(self, origin: Origin, request: model.ChangeAllowRequest) -> Change[ChangeRecord]:
         position, record = await self.connection.change(ALLOW, origin, request.id, " ".join(request.fingerprints))
         return Change(position.decode(), _read_record(record))
 
+    async def approve(self, origin: Origin, request: model.ChangeApproveRequest) -> Change[ChangeRecord]:
+        arguments = (request.id, request.digest, int(request.approved))
+        position, record = await self.connection.change(APPROVE, origin, *arguments)
+        return Change(position.decode(), _read_record(record))
 
-def _pack_details(details: CodeChange | None) -> PackedDetails | None:
+    async def request_merge(self, origin: Origin, request: model.ChangeMergeRequest) -> Change[model.ChangeMergeResult]:
+        position, user = await self.connection.change(REQUEST_MERGE, origin, _pack(request.changes))
+        return Change(position.decode(), model.ChangeMergeResult(user.decode()))
+
+    async def heartbeat(self, origin: Origin, request: model.ChangeHeartbeatRequest) -> ExecutorLease:
+        arguments = (request.series, request.executor, request.clone, request.target, request.lease_ms)
+        position, user, clone = await self.connection.change(HEARTBEAT, origin, *arguments)
+        return ExecutorLease(user.decode(), clone.decode(), position.decode())
+
+    async def finish_merge(
+        self, origin: Origin, request: model.ChangeFinishMergeRequest
+    ) -> Change[model.ChangeFinishResult]:
+        arguments = (request.series, request.clone, request.problem[:MESSAGE_MAX], _pack(request.revisions))
+        [position] = await self.connection.change(FINISH_MERGE, origin, *arguments)
+        return Change(position.decode(), model.ChangeFinishResult())
+
+    async def finish_drop(
+        self, origin: Origin, request: model.ChangeFinishDropRequest
+    ) -> Change[model.ChangeFinishResult]:
+        arguments = (request.series, request.term, request.id, int(request.is_merged))
+        [position] = await self.connection.change(FINISH_DROP, origin, *arguments)
+        return Change(position.decode(), model.ChangeFinishResult())
+
+
+def _pack_details(details: CodeChange | None, landed_revision: int = 0) -> PackedDetails | None:
     if details is None:
         return None
     diff = fit(details.diff, DIFF_BYTES_MAX)
@@ -179,6 +232,7 @@ def _pack_details(details: CodeChange | None) -> PackedDetails | None:
         diff=diff,
         check_ms=round(check_s * 1000),
         batch=" ".join(details.check.batch),
+        digest=digest_revision(landed_revision, replace(without_diff, diff=diff)) if landed_revision else None,
     )
 
 
@@ -192,17 +246,29 @@ def _pack_outcome(outcome: ChangeOutcome) -> PackedOutcome:
         commits=outcome.commits[-COMMITS_MAX:],
         merged_into=outcome.merged_into,
         reason=outcome.reason[:MESSAGE_MAX],
-        details=_pack_details(outcome.details),
+        details=_pack_details(outcome.details, outcome.revision),
     )
 
 
-def _pack_decision(request: model.ChangeRejectRequest | model.ChangeDropRequest, by: str = "") -> bytes:
+def _pack_decision(request: model.ChangeRejectRequest | model.ChangeDropRequest, by: str = "") -> PackedDecision:
     landed = _pack_outcome(request.landed) if request.landed else None
     reason = masked(request.reason)  # it can become a comment, and those are stored without secrets
-    return _pack(PackedDecision(request.id, reason, by, request.series, landed))
+    return PackedDecision(request.id, reason, by, request.series, landed, request.digest)
 
 
-def _read_record(packed: bytes, details: bytes | None = None, diff: bytes | None = None) -> ChangeRecord:
+def _mask_comment(comment: LineComment) -> LineComment:
+    code = masked(comment.code[:MESSAGE_MAX])[:LINE_COMMENT_CODE_MAX]  # a secret that is cut first is not recognised
+    return replace(comment, code=code, text=masked(comment.text)[:LINE_COMMENT_TEXT_MAX])
+
+
+def _read_series(packed: bytes) -> SeriesRecord:
+    stored = msgspec.msgpack.decode(packed)
+    return SeriesRecord(**{name: stored[name] for name in SeriesRecord.__struct_fields__ if name in stored})
+
+
+def _read_record(
+    packed: bytes, details: bytes | None = None, comments: bytes | None = None, diff: bytes | None = None
+) -> ChangeRecord:
     """Decode a stored change, without the fields that only scripts use (see core/ledger/changes.lua)."""
     stored = msgspec.msgpack.decode(packed)
     record = ChangeRecord(**{name: stored[name] for name in ChangeRecord.__struct_fields__ if name in stored})
@@ -210,6 +276,8 @@ def _read_record(packed: bytes, details: bytes | None = None, diff: bytes | None
     record.findings = msgspec.convert(record.findings, list[ScreeningFinding])
     record.allowed = msgspec.convert(record.allowed, list[ScreeningFinding])
     record.updated_at = iso(stored["updated_ms"])
+    if comments:
+        record.review_comments = msgspec.msgpack.decode(comments, type=list[LineComment])
     if details:
         record.details = msgspec.json.decode(details, type=CodeChange)
         record.details.diff = diff.decode() if diff else ""

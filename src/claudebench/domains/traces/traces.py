@@ -62,7 +62,7 @@ REASON = "each server answers for itself"
 POLLS = frozenset({
     "agent.get_report", "agent.list_halts", "approval.list", "budget.check", "hook.idle", "lease.list",
     "member.get_own", "member.list", "problem.list", "session.list", "session.list_denied", "system.health",
-    "system.heartbeat", "task.backlog", "task.claim", "task.list", "task.renew", "workspace.list",
+    "system.heartbeat", "task.backlog", "task.claim", "task.list", "task.renew", "workspace.list", "change.heartbeat",
 })  # fmt: skip
 """What the terminal screen, workers and idle agents repeat while nothing happens. Dashboard pages have no trace."""
 

@@ -123,6 +123,8 @@ TYPED = {
     "agent.halt": "halt",
     "agent.resume": "resume",
     "change.reject": "review reject",
+    "change.approve": "review merge",
+    "change.request_merge": "review merge",
     "change.drop": "review drop",
     "change.allow": "review allow",
     "delivery.pause": "event delivery pause",
@@ -150,7 +152,7 @@ def test_operator_commands_are_denied(data_dir: Path, command: CommandSpec) -> N
     called = decide(data_dir, "Bash", command=f"claudebench command call {command.name}")
 
     ends_session = command.name in {"instance.unregister", "hook.session_end"}  # its processes would count as a human
-    is_for_workers = command.name.startswith("change.") and command.changes  # a worker has only an agent's rights
+    is_for_workers = command.name.startswith("change.") and command.right == "work"  # agents have this right too
     assert called == ("deny" if command.needs_person or is_for_workers else "ask" if ends_session else "allow")
     if command.needs_person:
         assert decide(data_dir, "Bash", command=f"claudebench {typed} x") == "deny"

@@ -4,7 +4,7 @@
 -- uses  presence sweep task dependencies persons changes change_records series refuse event
 -- KEYS  changedetails task dependents
 -- ARGV  given_ms actor meta packed_update
--- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details}.
+-- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details, line comments}.
 local DEPENDENCIES_MAX = 200
 
 local function refuse_unless_holder(t, epoch)
@@ -41,8 +41,8 @@ local function add_dependencies(t, task_ids)
 end
 
 local function reply(c)
-  local details = redis.call('HGET', k_changedetails(c.id), 'details')
-  return {last_position(), cmsgpack.pack(c), details, is_repeatable = true}
+  local details, comments = unpack(redis.call('HMGET', k_changedetails(c.id), 'details', 'comments'))
+  return {last_position(), cmsgpack.pack(c), details, comments, is_repeatable = true}
 end
 
 local update = cmsgpack.unpack(packed_update)

@@ -1,6 +1,6 @@
 -- change_records: finds, creates and saves changes, and measures their checks and waits.
--- uses  clock task dependencies changes runs refuse
--- KEYS  task changedetails changemeta openchanges
+-- uses  clock task dependencies changes change_details runs refuse
+-- KEYS  task changemeta openchanges
 local OPEN_CHANGES_MAX = 10000
 
 -- Returns the task with an id such as `t-7`, or nil.
@@ -64,8 +64,11 @@ local function save_change(c, details)
     c.number = redis.call('HINCRBY', k_changemeta, 'seq', 1)
     if c.n then index_dependencies(load_task(c.n)) end -- an older version may have created the task
   end
-  if details then redis.call('HSET', k_changedetails(c.id), 'details', details.json, 'diff', details.diff) end
+  if details then replace_details(c, details) end
+  update_digest(c)
+  if not is_in_series(c) then c.is_unpushed = nil end
   store_change(c)
+  if is_closed_change(c) then trim_closed_details(c) end
 end
 
 -- Adds the time that a change has spent in the queue to the metrics.

@@ -1,15 +1,39 @@
--- decisions: the common start of a rejection and a drop.
--- uses  change_records outcomes series
+-- decisions: the common start of the user's decisions about a change.
+-- uses  change_records outcomes series refuse
+-- KEYS  changedetails
 --
 -- A `decision` is an unpacked `PackedDecision` (store.py). Its `landed` is what the user sees in git, which the server
 -- lacks if a worker was killed right after a landing.
+
+local function name_change(c) return c.n and c.task_id or c.id end
+
+local function refuse_as_changed(c)
+  return refuse(CONFLICT, name_change(c) .. ' has changed since you read it; review it again', 'reason', 'digest')
+end
+
+-- Returns an error if the user has read something other than the landed revision. `digest` may be nil.
+local function refuse_stale(c, digest)
+  if not digest or digest == (c.digest or '') then return nil end
+  -- While an agent revises the change, the landed revision is among the earlier ones.
+  local earlier = not c.digest and redis.call('HGET', k_changedetails(c.id), 'digest:' .. c.landed_revision)
+  if digest ~= earlier then return refuse_as_changed(c) end
+end
+
+-- Returns an error unless a change waits for its merge, with this digest.
+local function refuse_unmergeable(c, digest)
+  if c.state == 'merged' or c.is_unpushed then return refuse(CONFLICT, name_change(c) .. ' is already merged') end
+  if not is_in_series(c) or not accepts_revision(c, c.landed_revision) then
+    return refuse(CONFLICT, name_change(c) .. ' has no revision that can be merged now', 'state', c.state)
+  end
+  if digest ~= c.digest then return refuse_as_changed(c) end
+end
 
 -- Returns the change with `landed` applied, or nil and an error. Writes nothing.
 local function load_decided(decision)
   local landed = decision.landed
   local c = landed and change_for(landed, decision.series) or find_change(decision.id)
   if not c then return nil, refuse_unknown(decision.id) end
-  local refusal = refuse_change(c)
+  local refusal = refuse_change(c) or refuse_stale(c, decision.digest)
   if refusal then return nil, refusal end
   if not landed then return c end
   refusal = refuse_series(load_series(decision.series))

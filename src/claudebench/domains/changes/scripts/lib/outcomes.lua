@@ -61,11 +61,15 @@ local function apply_outcome(c, outcome, series_name)
   local is_newly_landed = outcome.revision > c.landed_revision
   c.revision = math.max(c.revision, outcome.revision)
   c.landed_revision = math.max(c.landed_revision, outcome.revision)
+  if is_newly_landed then c.is_unpushed = nil end
   local is_latest = outcome.revision == c.landed_revision
   if is_latest and outcome.commits[1] then c.commits = outcome.commits end
   if outcome.state == 'merged' then return apply_merge(c, outcome) end
   if outcome.state ~= 'landed' then return apply_removal(c, outcome) end
-  if is_latest then c.series = series_name end
+  if is_latest and c.series ~= series_name then
+    c.series = series_name
+    c.merge_requested_by = nil -- it was meant for another target
+  end
   return apply_landing(c, outcome, is_newly_landed)
 end
 
@@ -76,7 +80,9 @@ local function save_outcome(c, outcome, verb)
     measure_check(outcome.details)
   end
   local is_latest = outcome.revision == c.landed_revision
+  local former_digest = c.digest
   save_change(c, is_latest and outcome.details or nil)
+  if not verb and c.digest ~= former_digest then verb = 'refreshed' end
   if not verb then return end
   if verb == 'evicted' then
     local t = load_task(c.n)
