@@ -171,9 +171,10 @@ class User:
 
     @asynccontextmanager
     async def start_preset(
-        self, agent: str, api: ScriptedApi, *options: str, **variables: str
+        self, agent: str, api: ScriptedApi, *options: str, model: str = "", **variables: str
     ) -> AsyncIterator[Session]:
         """Start `claudebench work` with the preset of an agent, from a shell in the repository. Its output is piped."""
+        choice = f"{agent}:{model}" if model else agent
         config = self.home / ".codex/config.toml"
         config.write_text(re.sub(r'(?<=base_url = )".*"', f'"{api.url}/v1"', config.read_text()))
         variables = {
@@ -187,7 +188,7 @@ class User:
             **variables,
         }
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "claudebench", "work", "--agent", agent, "--until-empty", *options),
+            *(sys.executable, "-m", "claudebench", "work", "--agent", choice, "--until-empty", *options),
             cwd=self.repository,
             env={name: value for name, value in variables.items() if value},
             stdin=asyncio.subprocess.DEVNULL,
@@ -325,7 +326,7 @@ def _prepare_home(home: Path, repository: Path) -> None:
             "scripted": {
                 "npm": "@ai-sdk/openai-compatible",
                 "options": {"baseURL": "{env:SCRIPTED_API}", "apiKey": "none"},
-                "models": {"scripted": {"tool_call": True}},
+                "models": {name: {"tool_call": True} for name in ("scripted", "small:8b", "vendor/large")},
             }
         },
         "autoupdate": False,

@@ -19,15 +19,25 @@ Call = tuple[str, Json]
 class TooManyRequests(Exception):
     """A step that answers this request and all further ones with the status 429."""
 
+    status = 429
+
     def __init__(self, error: Json, headers: dict[str, object]) -> None:
         self.body = json.dumps({"error": error}).encode()
         self.headers = headers
+
+
+class UnknownModel(TooManyRequests):
+    """The refusal of a request for a model that does not exist."""
+
+    status = 404
 
 
 Step = Call | str | TooManyRequests | Callable[[], Coroutine[Any, Any, object]]
 """A tool call, a text that ends the turn, or a function of the test that runs before the next step."""
 SUBAGENT = "You are the helper."
 """A prompt with this text belongs to a subagent."""
+WRONG_MODEL = "mistyped"
+"""A request for a model with this in its name gets the status 404."""
 SUMMARY = "a short summary"
 
 
@@ -47,6 +57,7 @@ class ScriptedApi(ScriptedModel):
         self._loop = asyncio.get_running_loop()
         self.request: Json = {}
         self.requests: list[Json] = []
+        self.model_names: list[str] = []  # of the requests with tools
         self._http.RequestHandlerClass = type("Handler", (_RefusingHandler,), {"model": self})
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:
@@ -68,11 +79,22 @@ class ScriptedApi(ScriptedModel):
 
 
 class _RefusingHandler(_Handler):
+    model: ScriptedApi
+
+    def _answer(self, request: Json) -> list[Json]:
+        name = request.get("model") or self.path.rpartition("/")[2].partition(":")[0]  # Google's is in the path
+        if WRONG_MODEL in name:
+            message = f"The model `{name}` does not exist or you do not have access to it."
+            raise UnknownModel({"type": "not_found_error", "code": 404, "message": message}, {})
+        if request.get("tools"):
+            self.model.model_names.append(name)
+        return super()._answer(request)
+
     def do_POST(self) -> None:  # noqa: N802 - the name of the base class
         try:
             super().do_POST()
         except TooManyRequests as refusal:
-            self.send_response(429)
+            self.send_response(refusal.status)
             headers = {"content-type": "application/json", "content-length": len(refusal.body), **refusal.headers}
             for name, value in headers.items():
                 self.send_header(name, str(value))

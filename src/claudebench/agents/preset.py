@@ -32,6 +32,10 @@ class Preset(ABC):
         """Return the options for this machine. It is called once for a worker."""
         return self.usual_options.split()
 
+    def model_arguments(self, model: str) -> list[str]:
+        """Return the arguments that select a model, if one is given. In a single word, it cannot become an option."""
+        return [f"--model={model}"] if model else []
+
     def launch(self, command: list[str], assignment: Assignment) -> Launch:
         """Add the prompt and the conversation to the program with its options. Nothing in the prompt is expanded."""
         resume = [f"{self.resume_option}={assignment.conversation}"] if assignment.conversation else []

@@ -6,12 +6,14 @@ import json
 import os
 import re
 from contextlib import suppress
+from copy import copy
 from importlib import import_module
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING
 
+from claudebench.agent_choice import AGENT_ALIASES, AgentChoice, parse_agent, split_agent
 from claudebench.agents.checks import find_guard_problem
-from claudebench.agents.supported import AGENTS, select_agents
+from claudebench.agents.supported import AGENTS
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.programs.arguments import SHELLS, check_command, require_program
@@ -26,9 +28,12 @@ if TYPE_CHECKING:
 PRESETS: dict[str, Preset] = {
     name: import_module(f"{agent.package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
 }
-_BY_PROGRAM = {alias: name for name, agent in AGENTS.items() for alias in (name, agent.program)}
-_BY_PROGRAM |= {"opencode2": "opencode", "gemini-cli": "gemini"}
-"""The agent's id for each name under which it can be started."""
+ERROR_CHARACTERS_MAX = 500
+# No agent has an error code for a wrong model. A message that this misses counts as an ordinary failure.
+_MODEL_ERROR = re.compile(
+    r"(?i)model.{0,300}not[ _]?(found|exist|available)|(unknown|invalid|unsupported) model"
+    r"|model (is not supported|identifier is invalid|unavailable)"
+)
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
 
 
@@ -43,13 +48,23 @@ class AgentProgram(Program):
         self._preset = PRESETS[agent]
         self._is_custom = is_custom
         self.has_hooks = not is_custom  # a custom command need not begin a session
+        self.model = ""
+        self.choice = None if is_custom else AgentChoice(KNOWN_AGENTS[agent].program)
+
+    def with_model(self, model: str) -> AgentProgram:
+        """Return a copy that uses another model, and has it in its name."""
+        program = copy(self)
+        program.model = model
+        program.choice = AgentChoice(KNOWN_AGENTS[self.agent].program, model)
+        program.name = str(AgentChoice(split_agent(self.name).agent, model))
+        return program
 
     def launch(self, assignment: Assignment) -> Launch:
         """Return the command, input and variables for one run. Raise Unguarded if the guard would not check it."""
         self.require_guard(assignment.directory)
         if self._is_custom:
             return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
-        return self._preset.launch([*self.command], assignment)
+        return self._preset.launch([*self.command, *self._preset.model_arguments(self.model)], assignment)
 
     def read(self, line: str, ending: Ending) -> str | None:
         """Record the event in an output line in `ending`, and return the text to show, or None to hide the line."""
@@ -64,6 +79,8 @@ class AgentProgram(Program):
         self._preset.finish(ending)
         if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
             ending.code = ending.code or 1
+        if self.model and ending.code and ending.limit_resets_at is None:
+            ending.model_error = _find_model_error(ending)
 
     def require_guard(self, directory: Path) -> None:
         """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
@@ -86,24 +103,38 @@ class AgentProgram(Program):
         return ""
 
 
+def _find_model_error(ending: Ending) -> str:
+    """Return the line in which a failed agent reports that it cannot use its model, or ''."""
+    # Once a conversation has begun, the output also has the model's own words, which can be about anything.
+    text = ending.error if ending.conversation else f"{ending.error}\n{ending.output}"
+    lines = (line.strip()[:ERROR_CHARACTERS_MAX] for line in text.splitlines())
+    return next(filter(_MODEL_ERROR.search, lines), "")
+
+
 def find_programs(names: Sequence[str]) -> list[Program]:
-    """Return the presets of the agents with these names, or of all that are installed.
+    """Return the presets for these names, each an `AGENT[:MODEL]`, or for all installed agents.
 
     Raises:
         SettingsError: a name is unknown, or a named agent or every agent is not installed.
     """
     programs: dict[str, Program] = {}
     for name in names or AGENTS:
-        (agent,) = select_agents([_BY_PROGRAM.get(name, name)], Path.home())
+        try:
+            choice = parse_agent(name)
+        except ValueError as error:
+            raise SettingsError(str(error)) from None
+        agent = AGENTS[AGENT_ALIASES[choice.agent].name]
         if agent.name == "opencode":
             # Use `opencode2` if the user names it, or if it is the only version installed.
             version_2 = agent._replace(program="opencode2")
-            if name == version_2.program or (version_2.find_program() and not agent.find_program()):
+            is_named = split_agent(name).agent == version_2.program
+            if is_named or (version_2.find_program() and not agent.find_program()):
                 agent = version_2
         if names or agent.find_program():
             path = require_program(agent.find_program() or agent.program)
             command = [path, *PRESETS[agent.name].options(path)]
-            programs[agent.program] = AgentProgram(agent.name, agent.program, command)
+            program = AgentProgram(agent.name, agent.program, command).with_model(choice.model)
+            programs[program.name] = program
     if not programs:
         supported = ", ".join(agent.program for agent in AGENTS.values())
         raise SettingsError(f"no coding agent was found; install one of {supported}, or name a program after --")
@@ -119,8 +150,8 @@ def wrap_command(command: Sequence[str]) -> Program:
     words = " ".join(command).split() if PurePath(command[0]).name in _LAUNCHERS else command[:1]
     for word in words:
         name = re.sub(r"(\.js|@.*)$", "", PurePath(word).name)  # as in `codex.js` or `codex@latest`
-        if name in _BY_PROGRAM:
-            return AgentProgram(_BY_PROGRAM[name], name, check_command(command), is_custom=True)
+        if name in AGENT_ALIASES:
+            return AgentProgram(AGENT_ALIASES[name].name, name, check_command(command), is_custom=True)
     return Program(check_command(command))
 
 

@@ -64,7 +64,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     """How far a task has come in its worktree. It is saved on disk, so that a later attempt can continue there.
 
     Args:
-        agent: the name of the program that ran last.
+        agent: the name of the program that ran last, with its model if one was chosen.
         conversation: the id with which that program's conversation can be resumed.
         summary: what the agent last wrote about its work.
         message: the commit message that the agent has written; '' if it has written none.
@@ -152,7 +152,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
-        agent: the name of the program that made it, such as `claude`.
+        agent: the name of the program that made it, such as `claude` or `claude:haiku`.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
 

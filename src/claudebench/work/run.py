@@ -16,7 +16,7 @@ from claudebench.work.git import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED
+from claudebench.work.model import LANDED, list_names
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
@@ -27,7 +27,7 @@ from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
-from claudebench.worker.job import AskUser, ReleaseTask, SplitTask
+from claudebench.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
@@ -137,9 +137,10 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         if plan.worktrees:
             loop = await merge_queue.enter_async_context(_start_merge_queue(programs, plan.worktrees, plan, reporter))
         else:
-            loop = _create_loop(client, plan, partial(_run_and_report, programs.run, reporter), plan.max_concurrency)
+            loop = _create_loop(programs, plan, partial(_run_and_report, programs.run, reporter), plan.max_concurrency)
 
         if not plan.until_empty:
+            await _report_missing_agents(loop, plan, reporter)
             reporter.waiting(client.workspace_url)
         with reporter.show(), stopped_by_signals(loop, STOP_WITHIN_S):
             show_log()
@@ -155,6 +156,8 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
 
         if not plan.until_empty:
             return True
+        if await _report_missing_agents(loop, plan, reporter):
+            return False
         if not plan.worktrees:
             return not reporter.failures and not programs.pool.reasons
         if await loop.count_unfinished():
@@ -191,15 +194,37 @@ async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:
     return task["id"], task["epoch"]
 
 
-def _create_loop(client: AsyncClient, plan: WorkerPlan, execute: TaskExecutor, tasks_max: int) -> TaskLoop:
+async def _report_missing_agents(loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter) -> bool:
+    """Report the tasks that name an agent which no live worker has. Return whether there are any."""
+    if not plan.worktrees and not plan.agent_names:
+        return False
+    missing = await loop.find_missing_agents()
+    command = "claudebench work" if plan.worktrees else "claudebench worker"
+    for agent, task_ids in missing.items():
+        verb = "needs" if len(task_ids) == 1 else "need"
+        text = f"{list_names(task_ids)} {verb} {agent}, which this run does not have; type: {command} --agent {agent}"
+        reporter.announce("unserved", text, agent=agent, tasks=task_ids)
+    return bool(missing)
+
+
+def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecutor, tasks_max: int) -> TaskLoop:
+    async def execute(job: Job) -> dict[str, Any]:
+        try:
+            return await run_task(job)
+        except Paused:
+            if "agent" in job.task:  # until the server knows of the pause, it would hand this task out again
+                await programs.pool.publish()
+            raise
+
     return TaskLoop(
-        client,
+        programs.client,
         f"{plan.name}-{secrets.token_hex(4)}",
         execute,
         concurrency=tasks_max,
         roles=list(plan.roles),
         types=list(plan.types),
         from_members=list(plan.from_members),
+        agents=sorted({program.choice.agent for program in plan.programs if program.choice}),
     )
 
 
@@ -223,7 +248,7 @@ async def _start_merge_queue(
         finally:
             attempts.remove(attempt)
 
-    loop = _create_loop(client, plan, run_attempt, runner.slots.tasks_max)
+    loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max)
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:

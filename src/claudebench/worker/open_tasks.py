@@ -6,10 +6,11 @@ from datetime import datetime
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from claudebench.agent_choice import split_agent
 from claudebench.identity import EVERYBODY, OWNER, member_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
     from claudebench.client.async_client import AsyncClient
 
@@ -32,10 +33,12 @@ async def read_open_tasks(client: AsyncClient) -> list[dict[str, Any]]:
 
 
 def can_do(registration: Mapping[str, Any], task: Mapping[str, Any]) -> bool:
-    """Return whether an instance handles the task's type, has its required roles, and accepts its member's tasks."""
+    """Return whether an instance has the task's type, roles and agent, and accepts its member's tasks."""
     if task.get("type") not in registration.get("types", [None]):
         return False
     if not set(task["requires"]) <= set(registration["roles"]):
+        return False
+    if "agent" in task and split_agent(task["agent"]).agent not in registration.get("agents", ()):
         return False
     instance_member = member_of(registration["instanceId"]) or OWNER
     accepted_members = {instance_member, *registration.get("fromMembers", ())}
@@ -51,11 +54,31 @@ async def find_unserved_members(client: AsyncClient, registration: Mapping[str, 
     }
 
 
-async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> bool:
+async def find_missing_agents(client: AsyncClient, registration: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the agents that no live worker has, each with the pending tasks that this instance could do with it."""
+    missing: dict[str, list[str]] = {}
+    for task in reversed(await read_open_tasks(client)):
+        if task["status"] == "pending" and "agent" in task and not can_do(registration, task):
+            agent = split_agent(task["agent"]).agent
+            if can_do({**registration, "agents": [agent]}, task):
+                missing.setdefault(agent, []).append(task["id"])
+    if missing:
+        own_member = member_of(registration["instanceId"])
+        for instance in (await client.call("instance.list", limit=PAGE))["instances"]:
+            if instance["state"] != "OFFLINE" and member_of(instance["instanceId"]) == own_member:
+                for agent in instance["registration"].get("agents", ()):
+                    missing.pop(agent, None)
+    return missing
+
+
+async def expects_task(
+    client: AsyncClient, registration: Mapping[str, Any], skipped_agents: Collection[str] = ()
+) -> bool:
     """Return whether this instance may soon get a task, so that it is worth waiting.
 
     That is the case if a suitable task is due within 15 minutes and depends only on tasks that workers are running.
     A suitable task that another worker is running counts too, because that worker may die.
+    A task whose agent is in `skipped_agents` does not count.
 
     Only instances with a `deadAfterMs` as short as ours count as workers. A user or a session can hold a task for days.
     """
@@ -68,6 +91,8 @@ async def expects_task(client: AsyncClient, registration: Mapping[str, Any]) -> 
 
     def is_expected(task: Mapping[str, Any]) -> bool:
         """Return whether this instance may soon get the task. A running one counts, because its worker may die."""
+        if task.get("agent") in skipped_agents:
+            return False
         if task["status"] == "in_progress":
             return task["id"] in running
         is_soon = "runAt" not in task or datetime.fromisoformat(task["runAt"]).timestamp() < time() + SOON_S

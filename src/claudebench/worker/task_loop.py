@@ -38,7 +38,13 @@ from claudebench.errors import (
 )
 from claudebench.retry import ExponentialBackoff
 from claudebench.worker.job import Job, ReleaseTask
-from claudebench.worker.open_tasks import can_do, expects_task, find_unserved_members, read_open_tasks
+from claudebench.worker.open_tasks import (
+    can_do,
+    expects_task,
+    find_missing_agents,
+    find_unserved_members,
+    read_open_tasks,
+)
 from claudebench.worker.outcome import OutcomeLog, failed, find_outcome, log
 from claudebench.worker.threads import format_stack
 from claudebench.worker.watchdog import Watchdog
@@ -109,6 +115,7 @@ class TaskLoop:
         roles: Sequence[str] = (),
         types: Sequence[str] = (),
         from_members: Sequence[str] = (),
+        agents: Sequence[str] = (),
     ) -> None:
         """Create a loop that runs up to `concurrency` (1 to 1000) jobs at once.
 
@@ -122,6 +129,7 @@ class TaskLoop:
         self._waits_out_pause = True  # with `until_empty`: whether a paused loop waits instead of ending
         self._next_check_s = 0.0  # when `_is_out_of_work` may query the server again
         self.is_patient = False  # with `until_empty`: also wait for tasks that will probably be ready soon
+        self.skipped_agents: Sequence[str] = ()  # with `until_empty`: do not wait for tasks that name one of these
         self.only_task = ""  # while this is a task's id, no other task is claimed
         self.stop_within_s = 30.0  # the grace period when the loop stops itself
         self._registration: dict[str, Any] = {
@@ -133,6 +141,8 @@ class TaskLoop:
         }
         if types:
             self._registration["types"] = list(types)
+        if agents:
+            self._registration["agents"] = list(agents)
         if from_members:
             self._registration["fromMembers"] = list(from_members)
         self._is_shared = False  # the server has members
@@ -207,6 +217,10 @@ class TaskLoop:
         """Return the number of pending and running tasks for which this loop has the type and the roles."""
         return sum(can_do(self._registration, task) for task in await read_open_tasks(self._client))
 
+    async def find_missing_agents(self) -> dict[str, list[str]]:
+        """Return the agents that pending tasks name and that no live worker has, each with its tasks' ids."""
+        return await find_missing_agents(self._client, self._registration)
+
     async def run(self, *, until_empty: bool = False) -> None:
         """Run tasks until `stop` was called and all jobs have ended.
 
@@ -268,7 +282,7 @@ class TaskLoop:
             return False
         self._next_check_s = monotonic() + PAUSED_CHECK_S if is_paused else 0.0
         try:
-            is_task_expected = await expects_task(self._client, self._registration)
+            is_task_expected = await expects_task(self._client, self._registration, self.skipped_agents)
         except (RateLimited, TimedOut, Unavailable):
             is_task_expected = True
         return not (is_task_expected or self._jobs or self._unsent_outcomes)  # a job may have started meanwhile

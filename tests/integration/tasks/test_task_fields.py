@@ -26,6 +26,7 @@ SAMPLES: dict[str, Any] = {
     "parentId": "t-1",
     "runAt": f"{datetime.now(UTC) + timedelta(days=2):%Y-%m-%d}T00:00:00.000Z",
     "status": "failed",
+    "agent": "claude:haiku",
 }
 """A valid value for each field that does not take `TEXT`. It differs from the default."""
 SHOWN_AS = {"delayMs": "runAt"}

@@ -81,6 +81,7 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 
     In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first. The text
     above a list is added to each of its tasks. Checked items, and those below a heading such as Done, are left out.
+    (agent: codex) or (agent: claude:haiku) chooses who does an item.
     """
     answer = client.call("task.import", markdown=file.read())
     if as_json:
@@ -184,6 +185,8 @@ def describe_created(task: dict[str, Any], workspace: str) -> str:
     created = f"Created {task['id']} in {workspace}." if workspace else f"Created {task['id']}."
     if "type" in task:
         return f"{created} A worker with the function {task['type']} takes it."
+    if "agent" in task:
+        return f"{created} To have {task['agent']} do it, type `claudebench work`."
     return f'{created} To have it done, type `claudebench work`, or write to an agent: "take the next task"'
 
 
@@ -213,9 +216,13 @@ def _task_fields(task: dict[str, Any]) -> dict[str, Any]:
         fields |= work
         del fields["result"]
         del fields["summary"]  # printed below the fields
+    fields["metadata"] = dict(task["metadata"])
+    if "agent" in task["metadata"]:
+        label = "runsWith" if task["status"] == "in_progress" else "ranWith"
+        fields[label] = fields["metadata"].pop("agent")
     change = task["metadata"].get("change")
     if isinstance(change, dict) and "diff" in change:
-        fields["metadata"] = {name: value for name, value in task["metadata"].items() if name != "change"}
+        del fields["metadata"]["change"]
         fields["change"] = f"claudebench review {task['id']}"
     if question := task.get("question"):  # its text is among the comments
         step = f"budget raise {task['id']}" if question["kind"] == "budget" else f"task answer {task['id']} TEXT"
@@ -375,7 +382,7 @@ add_commands(
         name="update",
         command="task.update",
         request_type=f"{MODEL}:TaskUpdateRequest",
-        help="Change a task, such as its text, priority or status.",
+        help="Change a task, such as its text, priority, agent or status.",
         example="claudebench task update t-1 --priority 90 --metadata ticket=42",
         arguments=("id",),
     ),

@@ -52,6 +52,13 @@ class WorkerOptions(NamedTuple):
     from_: str = ""
 
 
+agent_option = click.option(
+    "--agent",
+    "names",
+    metavar="AGENT[:MODEL]",
+    multiple=True,
+    help="Use only this agent, such as codex or claude:haiku. Repeatable.",
+)
 from_option = click.option(
     "--from", "from_", metavar="A,B", default="", help="Also run the tasks of these members, of `owner`, or of `all`."
 )
@@ -65,7 +72,7 @@ from_option = click.option(
     help="Program to run instead of the installed agents. {id}, {text} and {description} in arguments are replaced.",
 )
 @click.option("--agents", "concurrency", type=click.IntRange(1, 100), help="Number of agents at once [default: 1].")
-@click.option("--agent", "names", metavar="NAME", multiple=True, help="Use only this agent, such as codex. Repeatable.")
+@agent_option
 @click.option("--setup", metavar="CMD", help="Command that prepares a new worktree. Saved once it has passed.")
 @click.option(
     "--check",
@@ -105,9 +112,7 @@ def work(
     changes only with `claudebench review merge`.
     """
     # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
-    if command and names:
-        raise SettingsError("use either --agent, or a program after --")
-    programs = [wrap_command(command)] if command else find_programs(names)
+    programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
     checkout = asyncio.run(open_checkout(Path.cwd()))
     client = _connect(url, workspace, token_file)
@@ -125,11 +130,11 @@ def work(
 )
 @click.argument(
     "command",
-    metavar="PROGRAM...",
+    metavar="[PROGRAM...]",
     nargs=-1,
-    required=True,
     help="Program to run for each task. {id}, {text} and {description} in arguments are replaced.",
 )
+@agent_option
 @click.option("--concurrency", type=click.IntRange(1, 100), help="Number of programs at once [default: 1].")
 @click.option(
     "--min",
@@ -154,19 +159,34 @@ def work(
 @from_option
 @server_options
 @json_option
-def worker(command: tuple[str, ...], url: str, workspace: str | None, token_file: Path | None, **options: Any) -> int:
+def worker(
+    command: tuple[str, ...],
+    names: tuple[str, ...],
+    url: str,
+    workspace: str | None,
+    token_file: Path | None,
+    **options: Any,
+) -> int:
     """Run a program for each task.
 
     No shell is involved. The program can read the task from stdin as JSON. Exit code 0 completes the task with the end
     of the output as its result, 75 returns it to the queue for a while, and any other one is a failed attempt.
     """
     # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
-    program = wrap_command(command)
+    if not command and not names:
+        raise click.UsageError("Name a PROGRAM, or an agent with --agent.")
+    programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
     client = _connect(url, workspace, token_file)
-    programs, agent_names = _keep_guarded([program], client.url)
+    programs, agent_names = _keep_guarded(programs, client.url)
     plan = _create_plan(worker_options, programs, agent_names)
     return _start(client, plan, json=worker_options.json)
+
+
+def _choose_programs(command: Sequence[str], names: Sequence[str]) -> list[Program]:
+    if command and names:
+        raise SettingsError("use either --agent, or a program after --")
+    return [wrap_command(command)] if command else find_programs(names)
 
 
 def _connect(url: str, workspace: str | None, token_file: Path | None) -> AsyncClient:

@@ -610,12 +610,12 @@ class InstanceCommands(CommandGroup):
 
     def set_pause(
         self, instance_id: str, *, reason: str | None = None, claims: bool | None = None,
-        metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        agents: Sequence[str] | None = None, metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
     ) -> SetPauseResult:
         """Show that a worker is paused, for as long as it is alive. Without a reason, end its pause."""
         return self._run(
             "instance.set_pause", SetPauseResult, options, instanceId=instance_id, reason=reason, claims=claims,
-            metadata=metadata,
+            agents=agents, metadata=metadata,
         )
 
     def unregister(
@@ -817,9 +817,9 @@ class ScheduleCommands(CommandGroup):
         requires: Sequence[str] | None = None, metadata: Mapping[str, Any] | None = None,
         max_attempts: int | None = None, depends_on: Sequence[str] | None = None, type: str | None = None,
         delay_ms: int | None = None, run_at: str | None = None, arguments: Mapping[str, Any] | None = None,
-        description: str | None = None, labels: Sequence[str] | None = None, parent_id: str | None = None,
-        retry_delay_ms: int | None = None, retry_delay_max_ms: int | None = None, timeout_ms: int | None = None,
-        cron: str | None = None, every: str | None = None, tz: str | None = None,
+        description: str | None = None, labels: Sequence[str] | None = None, agent: str | None = None,
+        parent_id: str | None = None, retry_delay_ms: int | None = None, retry_delay_max_ms: int | None = None,
+        timeout_ms: int | None = None, cron: str | None = None, every: str | None = None, tz: str | None = None,
         missed: Literal["all", "latest", "skip"] | None = None, overlap: Literal["allow", "skip"] | None = None,
         replace: bool | None = None, **options: Unpack[CallOptions],
     ) -> Schedule:
@@ -827,7 +827,7 @@ class ScheduleCommands(CommandGroup):
         task = given(
             text=text, priority=priority, requires=requires, metadata=metadata, maxAttempts=max_attempts,
             dependsOn=depends_on, type=type, delayMs=delay_ms, runAt=run_at, arguments=arguments,
-            description=description, labels=labels, parentId=parent_id, retryDelayMs=retry_delay_ms,
+            description=description, labels=labels, agent=agent, parentId=parent_id, retryDelayMs=retry_delay_ms,
             retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
         )
         return self._run(
@@ -1005,15 +1005,15 @@ class SystemCommands(CommandGroup):
 
     def register(
         self, instance_id: str, roles: Sequence[str], *, types: Sequence[str] | None = None,
-        from_members: Sequence[str] | None = None, capacity: int | None = None, dead_after_ms: int | None = None,
-        boot_id: str | None = None, capabilities: Any = None, metadata: Mapping[str, Any] | None = None,
-        **options: Unpack[CallOptions],
+        from_members: Sequence[str] | None = None, agents: Sequence[str] | None = None, capacity: int | None = None,
+        dead_after_ms: int | None = None, boot_id: str | None = None, capabilities: Any = None,
+        metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
     ) -> RegisterResult:
         """Register an instance and return the tasks that it holds. A new `boot_id` releases its last process's tasks.
         """
         return self._run(
             "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,
-            fromMembers=from_members, capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id,
+            fromMembers=from_members, agents=agents, capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id,
             capabilities=capabilities, metadata=metadata,
         )
 
@@ -1084,14 +1084,15 @@ class TaskCommands(CommandGroup):
         metadata: Mapping[str, Any] | None = None, max_attempts: int | None = None,
         depends_on: Sequence[str] | None = None, type: str | None = None, delay_ms: int | None = None,
         run_at: str | None = None, arguments: Mapping[str, Any] | None = None, description: str | None = None,
-        labels: Sequence[str] | None = None, parent_id: str | None = None, retry_delay_ms: int | None = None,
-        retry_delay_max_ms: int | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+        labels: Sequence[str] | None = None, agent: str | None = None, parent_id: str | None = None,
+        retry_delay_ms: int | None = None, retry_delay_max_ms: int | None = None, timeout_ms: int | None = None,
+        **options: Unpack[CallOptions],
     ) -> Task:
         """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
         return self._run(
             "task.create", Task, options, text=text, priority=priority, requires=requires, metadata=metadata,
             maxAttempts=max_attempts, dependsOn=depends_on, type=type, delayMs=delay_ms, runAt=run_at,
-            arguments=arguments, description=description, labels=labels, parentId=parent_id,
+            arguments=arguments, description=description, labels=labels, agent=agent, parentId=parent_id,
             retryDelayMs=retry_delay_ms, retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
         )
 
@@ -1185,10 +1186,12 @@ class TaskCommands(CommandGroup):
             message=message, output=output,
         )
 
-    def retry(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
+    def retry(
+        self, id: str, *, epoch: int | None = None, agent: str | None = None, **options: Unpack[CallOptions],
+    ) -> Task:
         """Reset a finished task to pending, and its attempts to 0. A dead letter needs a user's token, not an agent's.
         """
-        return self._run("task.retry", Task, options, id=id, epoch=epoch)
+        return self._run("task.retry", Task, options, id=id, epoch=epoch, agent=agent)
 
     def split(
         self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
@@ -1205,11 +1208,13 @@ class TaskCommands(CommandGroup):
         self, id: str, *, text: str | None = None,
         status: Literal["completed", "failed", "in_progress", "pending"] | None = None, priority: int | None = None,
         description: str | None = None, labels: Sequence[str] | None = None, metadata: Mapping[str, Any] | None = None,
-        instance_id: str | None = None, epoch: int | None = None, **options: Unpack[CallOptions],
+        agent: str | None = None, instance_id: str | None = None, epoch: int | None = None,
+        **options: Unpack[CallOptions],
     ) -> Task:
-        """Change the text, description, priority, labels, metadata and status of a task atomically."""
+        """Change the text, description, priority, labels, agent, metadata and status of a task atomically."""
         updates = given(
             text=text, status=status, priority=priority, description=description, labels=labels, metadata=metadata,
+            agent=agent,
         )
         return self._run("task.update", Task, options, id=id, updates=updates, instanceId=instance_id, epoch=epoch)
 

@@ -469,8 +469,9 @@ class CodeChange(ApiType, kw_only=True):
 
     Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
     warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
-    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude`.
-    patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
+    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude` or
+    `claude:haiku`.     patch_digest: identifies the patches of a landed change's commits, including what `diff` does
+    not show.
     """
 
     files: list[FileChange] = []
@@ -2013,6 +2014,8 @@ class Task(ApiType, kw_only=True):
     description: str | None = None
     """In replies of task.get and task.claim"""
     labels: list[str] | None = None
+    agent: str | None = None
+    """The chosen agent; `metadata.agent` ran last"""
     parent_id: str | None = None
     children: list[str] | None = None
     """Ids of up to 100 tasks that are parts of this one, in replies of task.get"""
@@ -2151,6 +2154,8 @@ class TaskCreateRequest(ApiType, kw_only=True):
     """Details of the work"""
     labels: list[str] = []
     """Labels, by which tasks can be listed"""
+    agent: str | None = None
+    """Agent that must do the task, and its model, such as codex or claude:haiku"""
     parent_id: str | None = None
     """Task that this one is a part of"""
     retry_delay_ms: int | None = None
@@ -2290,6 +2295,8 @@ class TaskUpdates(ApiType, kw_only=True):
     """All new labels"""
     metadata: dict[str, Any] | None = None
     """Metadata keys to set"""
+    agent: str | None = None
+    """New agent and model, such as claude:opus; '' for any agent"""
 
 
 class TimelineLane(ApiType, kw_only=True):
@@ -2468,7 +2475,8 @@ class UnregisterResult(ApiType, kw_only=True):
 class UnservedTasks(ApiType, kw_only=True):
     """Ready tasks that no live instance can claim, because none has the type and all of the roles in `requires`.
 
-    `waiting_ms` is the age of the oldest of them. An instance must also take the tasks of their `member`.
+    `waiting_ms` is the age of the oldest of them. An instance must also take the tasks of their `member`, and run their
+    `agent`.
     """
 
     requires: list[str]
@@ -2476,6 +2484,7 @@ class UnservedTasks(ApiType, kw_only=True):
     waiting_ms: int
     type: str | None = None
     member: str | None = None
+    agent: str | None = None
 
 
 class UsageCounted(ApiType, kw_only=True):

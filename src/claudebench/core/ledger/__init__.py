@@ -8,5 +8,5 @@ All scripts use these short names:
     t     a task, as `load_task` returns it
     n     a task's number: 7 for `t-7`
     i     the id of an instance, which is a worker or an agent session
-    sig   a task's signature, which names its queue: `@type,role,role,~member`, where each part is optional
+    sig   a task's signature, which names its queue: `@type,role,role,+agent:model,~member`; each part is optional
 """

@@ -95,7 +95,8 @@ local function first_reserved(i)
 end
 
 -- Returns an error if instance i cannot start a task, else nil. i is '' for a start without an owner. With `is_named`,
--- a session has requested this very task, which may then belong to any user. `capacity` overrides the instance's.
+-- a session has requested this very task, which may then belong to any user and name any agent.
+-- `capacity` overrides the instance's.
 local function may_begin(t, i, is_named, capacity)
   local limits = i ~= '' and capabilities(i)
   if t.status ~= 'pending' then return refuse(CONFLICT, 'the task is ' .. t.status, 'status', t.status) end
@@ -108,6 +109,7 @@ local function may_begin(t, i, is_named, capacity)
   if limits.offline then return refuse(CONFLICT, 'the instance is offline', 'instanceId', i) end
   limits.capacity = capacity or limits.capacity
   if is_named then limits.has['~all'] = true end
+  limits.ignores_agent = is_named
   local refusal = not_covered(limits, t.sig)
   if refusal then return refusal end
   if t.owner ~= i and is_denied(t, i) then

@@ -54,12 +54,22 @@ local AT = 64 -- the byte of `@`
 -- Returns whether an instance accepts tasks from the user in `sig`: it has a role such as `~alice`, `~owner` or `~all`.
 local function takes_from(limits, sig) return limits.has['~' .. person(member_in(sig))] or limits.has['~all'] end
 
+-- Returns whether an instance has the agent of a choice such as 'claude:haiku': it has the role `+claude`.
+local function has_agent(limits, choice) return limits.has['+' .. string.match(choice, '^[^:]+')] end
+
+-- Returns whether an instance can run the agent in `sig` now. A role such as `!claude:opus` marks a paused choice.
+local function runs_agent(limits, sig)
+  local choice = agent_in(sig)
+  if not choice or limits.ignores_agent then return true end
+  return has_agent(limits, choice) and not limits.has['!' .. choice]
+end
+
 -- Returns the roles and capacity of instance i, which other functions take as `limits`, or nil if it is not registered.
 -- An instance always accepts its own user's tasks.
 local function capabilities(i)
-  local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline', 'deadAfterMs')
+  local record = redis.call('HMGET', k_inst(i), 'roles', 'capacity', 'offline', 'deadAfterMs', 'pausedAgents')
   if not record[1] then return nil end
-  local roles = record[1] .. '~' .. person(member_of(i)) .. ','
+  local roles = record[1] .. (record[5] or '') .. '~' .. person(member_of(i)) .. ','
   local has = {}
   for role in string.gmatch(roles, '[^,]+') do has[role] = true end
   return {roles = roles, has = has, has_types = string.find(roles, ',@', 1, true) ~= nil,
@@ -74,7 +84,7 @@ local function covers(limits, sig)
   for role in string.gmatch(needs_in(sig), '[^,]+') do
     if not limits.has[role] then return false end
   end
-  return true
+  return runs_agent(limits, sig)
 end
 
 -- Returns an error that explains why an instance cannot do the tasks with this signature, or nil if it can.
@@ -88,6 +98,8 @@ local function not_covered(limits, sig)
     return refuse(CONFLICT, 'the instance did not register the type of the task: ' .. string.sub(type, 2))
   elseif not type and limits.has_types then
     return refuse(CONFLICT, 'the instance registered types, and the task has none')
+  elseif not runs_agent(limits, sig) then
+    return refuse(CONFLICT, "the instance cannot run the task's agent: " .. agent_in(sig))
   end
   return refuse(CONFLICT, 'the instance does not have all roles of the task: ' .. needs_in(sig))
 end

@@ -5,8 +5,11 @@
 -- Returns the member to whom the tasks with this signature belong, or '' for the server's owner.
 local function member_in(sig) return string.match(sig, '~(.+)') or '' end
 
--- Returns the type and the roles in a signature, without its `~member`.
-local function needs_in(sig) return string.match(sig, '^(.-),?~') or sig end
+-- Returns the type and the roles in a signature, without its `+agent` and `~member`.
+local function needs_in(sig) return string.match(sig, '^(.-),?[+~]') or sig end
+
+-- Returns the agent that the tasks with this signature have chosen, such as 'claude:haiku', or nil.
+local function agent_in(sig) return string.match(sig, '%+([^,]+)') end
 
 -- Returns an error if the caller must not change the task, else nil.
 local function refuse_task(t) return refuse_other(member_in(t.sig), 't-' .. t.n) end

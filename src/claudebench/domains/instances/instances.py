@@ -136,10 +136,11 @@ class InstanceStore:
         )
 
     async def set_pause(
-        self, origin: Origin, instance: str, reason: str, *, claims: bool
+        self, origin: Origin, instance: str, reason: str, *, claims: bool, agents: tuple[str, ...] = ()
     ) -> Change[model.SetPauseResult]:
         """Mark a worker as paused, or end its pause if `reason` is ''. With `claims`, it still claims some tasks."""
-        (position,) = await self.connection.change(SET_PAUSE, origin, instance, reason, int(claims))
+        paused_roles = "".join(f"!{choice}," for choice in agents)
+        (position,) = await self.connection.change(SET_PAUSE, origin, instance, reason, int(claims), paused_roles)
         return Change(position.decode(), model.SetPauseResult(paused=bool(reason)))
 
     async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
@@ -197,6 +198,7 @@ async def register(
         types=sorted(set(request.types)),
         from_members=sorted(set(request.from_members)),
         machine=context.identity.machine,
+        agents=sorted(set(request.agents)),
     )
     result = context.record_change(await instances.register(origin, spec, request.boot_id))
     result.instance_id = origin.actor if members.by_name else UNSET
@@ -229,7 +231,9 @@ async def set_pause(request: model.SetPauseRequest, context: Context, instances:
 
     The worker itself stops claiming. Its next heartbeat shows that a user has ended the pause.
     """
-    change = await instances.set_pause(context.origin(), request.instance_id, request.reason, claims=request.claims)
+    change = await instances.set_pause(
+        context.origin(), request.instance_id, request.reason, claims=request.claims, agents=tuple(request.agents)
+    )
     return context.record_change(change)
 
 

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
 
+from claudebench.agent_choice import parse_agent
 from claudebench.core.rpc.empty_request import IGNORED
 from claudebench.core.rpc.envelope import InstanceId
 
@@ -52,6 +53,9 @@ class RegisterRequest(SystemRequest):
         list[Annotated[str, Meta(max_length=64)]],
         Meta(max_length=100, description="Other users whose tasks it takes: members, `owner`, or `all`"),
     ] = []
+    agents: Annotated[
+        list[Role], Meta(max_length=16, description="Coding agents that it runs for tasks that name one, such as codex")
+    ] = []
     capacity: Annotated[int, Meta(ge=1, le=1000, description="Maximum number of tasks to hold at once")] = 10
     dead_after_ms: Annotated[
         Annotated[int, Meta(ge=500, le=86_400_000)] | None,
@@ -90,6 +94,13 @@ class UnregisterRequest(InstanceIdRequest):
 class SetPauseRequest(InstanceIdRequest):
     reason: Annotated[str, Meta(max_length=PAUSE_MAX, description="Why it is paused; empty to end the pause")] = ""
     claims: Annotated[bool, Meta(description="Whether it still claims tasks, as only a part of it is paused")] = False
+    agents: Annotated[
+        list[str],
+        Meta(max_length=100, description="It gets no task whose `agent` is one of these, such as claude:opus"),
+    ] = []
+
+    def __post_init__(self) -> None:
+        self.agents = [str(parse_agent(choice)) for choice in self.agents]
 
 
 class ListInstances(SystemRequest):
@@ -107,13 +118,15 @@ class InstanceSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     types: list[str] = []
     from_members: list[str] = []
     machine: str = ""
+    agents: list[str] = []
 
     @property
     def script_roles(self) -> str:
-        """The roles, types and members as `core/ledger/queue.lua` reads them: `,role,@type,~member,`."""
+        """The roles, types, agents and members as `core/ledger/queue.lua` reads them: `,role,@type,+agent,~member,`."""
         types = (f"@{type_}" for type_ in self.types)
         members = (f"~{member}" for member in self.from_members)
-        names = [*self.roles, *types, *members]
+        agents = [f"+{agent}" for agent in self.agents]
+        names = [*self.roles, *types, *agents, *members]
         return f",{','.join(names)},"
 
     @property

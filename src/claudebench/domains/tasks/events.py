@@ -55,6 +55,7 @@ class CreatedTaskSpec(EventPayload, kw_only=True):
     timeout_ms: int | UnsetType = UNSET
     parent_id: str | UnsetType = UNSET
     labels: list[str] | UnsetType = UNSET
+    agent: str | UnsetType = UNSET
     member: str | UnsetType = UNSET
 
 
@@ -141,7 +142,7 @@ EVENTS = (
     EventType("task.released", "a task lost its holder and can be claimed again", TaskReleased),
     EventType("task.asked", "a task lost its holder and waits for the answer of a user", TaskAsked),
     EventType("task.answered", "a user answered the question of a task, which can be claimed again", TaskChanged),
-    EventType("task.updated", "the text, description, priority, labels or metadata of a task changed", TaskUpdated),
+    EventType("task.updated", "a task's text, description, priority, labels, agent or metadata changed", TaskUpdated),
     EventType("task.reopened", "a completed, failed or cancelled task was reset to pending", TaskChanged),
     EventType("task.unblocked", "the last dependency of a task was completed", TaskDependencyChanged),
     EventType(

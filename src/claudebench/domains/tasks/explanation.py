@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from claudebench.agent_choice import split_agent
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.patterns.label import Consistency
@@ -51,6 +52,8 @@ Reason = Literal[
     "member",
     "type",
     "roles",
+    "agent",
+    "agent_paused",
     "denied",
     "capacity",
     "worker_paused",
@@ -104,6 +107,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     question: str = ""
     pause: str = ""  # why the first of `instances` is paused
     member: str = ""
+    agent: str = ""  # the agent and model that the task has chosen
     change_state: ChangeState = ChangeState.WORKING  # of the holder's change, if it has one
     change_reason: str = ""
 
@@ -236,7 +240,22 @@ def _start_worker_command(facts: TaskReason) -> str:
     """Return the command that starts a worker for a task, '' for a task with a type."""
     if _task_type(facts):
         return ""
+    if facts.agent:
+        worker = f"claudebench worker --roles {facts.required}" if facts.required else START_WORKER
+        return f"{worker} --agent {split_agent(facts.agent).agent}"
     return f"claudebench worker --roles {facts.required} -- claude -p {{text}}" if facts.required else START_WORKER
+
+
+def _explain_agent(task_id: str, facts: TaskReason) -> Explanation:
+    """Explain that no live worker has the task's agent, or that it is paused."""
+    clear = f"claudebench task update {task_id} --agent ''"
+    if facts.reason == "agent_paused":
+        pause = facts.pause.replace("\n", "; ").rstrip(".")
+        return Explanation(
+            f"It waits for {facts.agent}, unless you allow any agent. {facts.instances[0]}: {pause}.", clear
+        )
+    text = f"It needs {facts.agent}, and no live worker has that agent. To allow any agent, run: {clear}"
+    return Explanation(text, _start_worker_command(facts))
 
 
 def _explain_roles(_: str, facts: TaskReason) -> Explanation:
@@ -311,6 +330,8 @@ EXPLAIN_REASON: dict[Reason, Callable[[str, TaskReason], Explanation]] = {
     "leader": _explain_leader,
     "type": _explain_type,
     "roles": _explain_roles,
+    "agent": _explain_agent,
+    "agent_paused": _explain_agent,
     "member": _explain_member,
 }
 

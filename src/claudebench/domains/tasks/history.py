@@ -167,6 +167,7 @@ def _task_from_row(row: Any) -> Task:
     )
     task = make_task(row["n"], decode_spec(row["doc"].encode()), state)
     task.text = row["text"]
+    task.agent = row["agent"] or UNSET
     if row["metadata"]:
         task.metadata = Raw(row["metadata"].encode())
     if row["result"] is not None:

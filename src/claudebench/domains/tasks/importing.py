@@ -79,7 +79,8 @@ def _to_row(item: ListItem, positions: dict[ListItem, int], member: str) -> tupl
     # A dependency is the id of an existing task, or another item of the list.
     after = [dependency[2:] if isinstance(dependency, str) else positions[dependency] for dependency in item.after]
     key = sha256(comparable(item.text).encode()).hexdigest()[:20]
-    return key, task_to_create(TaskCreateRequest(text=text, description=description), member=member), after
+    request = TaskCreateRequest(text=text, description=description, agent=item.agent)
+    return key, task_to_create(request, member=member), after
 
 
 COMMANDS = (import_,)

@@ -242,6 +242,7 @@ def _to_request(change: TaskChange) -> TaskCreateRequest | None:
         arguments=msgspec.json.decode(change.arguments or "{}"),
         description=change.description or "",
         labels=spec.labels if change.labels is None else change.labels,
+        agent=spec.agent if change.agent is None else change.agent,
         retry_delay_ms=spec.retry_delay_ms or None,
     )
 

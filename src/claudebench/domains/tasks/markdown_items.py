@@ -26,6 +26,7 @@ _FRONT_MATTER = re.compile(r"--- *\n[\w-]+ *:.*?\n(---|\.\.\.) *$", re.DOTALL | 
 _FIRST_LINE = re.compile(r" *\S+ *(?P<checkbox>\[[ xX-]?\](?!\())?(?P<text>.*)")
 _LOOKS_LIKE_ITEM = re.compile(r" *([-*+]|\d{1,3}[.)]) +(?!\[[xX]\])\S")
 _AFTER = re.compile(r"\(after:((?:[^()]|\([^()]*\))*)\)", re.IGNORECASE)
+_AGENT = re.compile(r"(?<![\w`])\(agent:([^()]*)\)", re.IGNORECASE)  # not code such as `run(agent: str)`
 _FINISHED_HEADING = re.compile(r"[\W_]*(done|completed|finished)[\W\d_]*", re.IGNORECASE)
 
 
@@ -35,13 +36,15 @@ class ListItem:
 
     Attributes:
         line: the number of its first line, from 1.
-        text: its first line, without marker, checkbox and dependencies.
+        text: its first line, without marker, checkbox and annotations.
         number: its number in an ordered list, or ''.
         heading: the nearest heading above it, unless that is the document's title.
         context: the text above its list.
         details: its remaining lines, including nested lists.
         references: the dependencies as written in `(after: ...)`.
         after: the resolved dependencies: other items, and task ids.
+        agent_annotations: the content of each `(agent: ...)`.
+        agent: the validated agent and model, or ''.
     """
 
     line: int
@@ -54,6 +57,8 @@ class ListItem:
     details: list[str] = field(default_factory=list)
     references: list[str] = field(default_factory=list)
     after: list[ListItem | str] = field(default_factory=list)
+    agent_annotations: list[str] = field(default_factory=list)
+    agent: str = ""
 
     @property
     def description(self) -> str:
@@ -217,7 +222,8 @@ class BacklogReader:
                 if any(details) and not section.is_finished:
                     raise line_error(_line_number(node), "the item's first line names no task; write the task there")
                 continue
-            # The task's text is the title without its "(after: ...)" dependencies.
+            # The task's text is the title without its annotations.
+            title = _AGENT.sub(" ", title)
             text = " ".join(_AFTER.sub(" ", title).split())
             is_checked = bool(checkbox.strip("[ ]"))
             self._open_item = ListItem(
@@ -229,7 +235,8 @@ class BacklogReader:
                 heading=section.title if section.level > 1 else "",
                 context=context,
                 details=details,
-                references=_find_references(node),
+                references=_find_annotations(node, _AFTER),
+                agent_annotations=_find_annotations(node, _AGENT),
             )
             self._open_item_indentation = _indentation(self._source(node)[0])
             self._items.append(self._open_item)
@@ -257,7 +264,8 @@ class BacklogReader:
     def _extend_item(self, block: SyntaxTreeNode) -> None:
         assert self._open_item
         self._open_item.details += self._source(block)
-        self._open_item.references += _find_references(block)
+        self._open_item.references += _find_annotations(block, _AFTER)
+        self._open_item.agent_annotations += _find_annotations(block, _AGENT)
 
     def _is_checklist(self, block: SyntaxTreeNode) -> bool:
         """Return whether a block is an unindented list in which at least one item has a checkbox."""
@@ -280,14 +288,14 @@ class BacklogReader:
         return [line.rstrip() for line in self._lines[start:end]]
 
 
-def _find_references(block: SyntaxTreeNode) -> list[str]:
-    """Return the names in all `(after: ...)` of a block, except in code blocks and comments."""
-    references = []
+def _find_annotations(block: SyntaxTreeNode, annotation: re.Pattern[str]) -> list[str]:
+    """Return the names in a block's `(after: ...)` or `(agent: ...)`, except in code blocks and comments."""
+    found = []
     for node in block.walk():
         if node.type == "inline":
-            for names in _AFTER.findall(node.content):
-                references += [name.strip() for name in names.split(",")]
-    return references
+            for names in annotation.findall(node.content):
+                found += [name.strip() for name in names.split(",")]
+    return found
 
 
 def _line_number(block: SyntaxTreeNode) -> int:

@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from graphlib import CycleError, TopologicalSorter
 
+from claudebench.agent_choice import parse_agent
 from claudebench.domains.tasks.markdown_items import ListItem, find_items, line_error
 
 ITEMS_MAX = 1_000
@@ -40,6 +41,7 @@ def read_list(markdown: str) -> tuple[list[ListItem], list[int]]:
     # Turn each item's "(after: ...)" references into dependencies. Finished items need not be waited for.
     index = ListItemIndex(items)
     for item in open_items:
+        item.agent = _read_agent(item)
         for reference in item.references:
             dependency = index.resolve(reference, item.line)
             is_finished = isinstance(dependency, ListItem) and dependency.is_finished
@@ -47,6 +49,18 @@ def read_list(markdown: str) -> tuple[list[ListItem], list[int]]:
                 item.after.append(dependency)
     _check_acyclic(open_items)
     return open_items, skipped_lines
+
+
+def _read_agent(item: ListItem) -> str:
+    """Return the agent that an item names, or ''. Raise InvalidParams if it is invalid, or if there are several."""
+    if not item.agent_annotations:
+        return ""
+    if len(item.agent_annotations) > 1:
+        raise line_error(item.line, "the item names several agents; keep one")
+    try:
+        return str(parse_agent(item.agent_annotations[0].strip("`")))
+    except ValueError as error:
+        raise line_error(item.line, str(error)) from None
 
 
 def _check_limits(items: list[ListItem]) -> None:

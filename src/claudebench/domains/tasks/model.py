@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, Raw, UnsetType
 
+from claudebench.agent_choice import CHOICE_CHARACTERS_MAX, parse_agent
 from claudebench.core.log.event import Position
 from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.instances.model import Role, TaskType
@@ -37,6 +38,8 @@ Label = Annotated[
     ),
 ]
 Labels = Annotated[list[Label], Meta(max_length=16, description="Labels, by which tasks can be listed")]
+ChosenAgent = Annotated[str, Meta(max_length=CHOICE_CHARACTERS_MAX)]
+NewAgent = Annotated[ChosenAgent | None, Meta(description="New agent and model, such as claude:opus; '' for any agent")]
 Priority = Annotated[int, Meta(ge=0, le=100)]
 LeaseMs = Annotated[int, Meta(ge=100, le=86_400_000)]
 Cursor = Annotated[
@@ -109,6 +112,10 @@ class TaskCreateRequest(TaskRequest):
     arguments: Annotated[dict[str, Any], Meta(description="Keyword arguments of the function, any JSON")] = {}
     description: Description = ""
     labels: Labels = []
+    agent: Annotated[
+        ChosenAgent | None,
+        Meta(description="Agent that must do the task, and its model, such as codex or claude:haiku"),
+    ] = None
     parent_id: Annotated[TaskId | None, Meta(description="Task that this one is a part of")] = None
     retry_delay_ms: Annotated[
         Annotated[int, Meta(ge=0, le=DELAY_MAX_MS)] | None,
@@ -131,6 +138,8 @@ class TaskCreateRequest(TaskRequest):
     def __post_init__(self) -> None:
         if self.delay_ms and self.run_at:
             raise ValueError("Send either `delayMs` or `runAt`")
+        if self.agent:
+            self.agent = str(parse_agent(self.agent))
 
 
 class NewTask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -186,6 +195,11 @@ class TaskUpdates(TaskRequest):
     description: Annotated[Description | None, Meta(description="New description")] = None
     labels: Annotated[Labels | None, Meta(description="All new labels")] = None
     metadata: Annotated[dict[str, Raw] | None, Meta(description="Metadata keys to set")] = None
+    agent: NewAgent = None
+
+    def __post_init__(self) -> None:
+        if self.agent:
+            self.agent = str(parse_agent(self.agent))
 
 
 class TaskUpdateRequest(TaskRequest):
@@ -220,6 +234,11 @@ class TaskRetryRequest(TaskRequest):
         Annotated[int, Meta(ge=0)] | None,
         Meta(description="Epoch of the task when it ended; rejected if it has been retried since"),
     ] = None
+    agent: NewAgent = None
+
+    def __post_init__(self) -> None:
+        if self.agent:
+            self.agent = str(parse_agent(self.agent))
 
 
 class TaskCancelRequest(TaskRequest):
@@ -430,6 +449,7 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     arguments: Annotated[Raw, Meta(description="In replies of task.get and task.claim")] | UnsetType = UNSET
     description: Annotated[str, Meta(description="In replies of task.get and task.claim")] | UnsetType = UNSET
     labels: list[str] | UnsetType = UNSET
+    agent: Annotated[str, Meta(description="The chosen agent; `metadata.agent` ran last")] | UnsetType = UNSET
     parent_id: str | UnsetType = UNSET
     children: (
         Annotated[
@@ -552,7 +572,8 @@ class TaskCounts(msgspec.Struct, rename="camel"):
 class UnservedTasks(msgspec.Struct, rename="camel"):
     """Ready tasks that no live instance can claim, because none has the type and all of the roles in `requires`.
 
-    `waitingMs` is the age of the oldest of them. An instance must also take the tasks of their `member`.
+    `waitingMs` is the age of the oldest of them. An instance must also take the tasks of their `member`, and
+    run their `agent`.
     """
 
     requires: list[str]
@@ -560,6 +581,7 @@ class UnservedTasks(msgspec.Struct, rename="camel"):
     waiting_ms: int
     type: str | UnsetType = UNSET
     member: str | UnsetType = UNSET
+    agent: str | UnsetType = UNSET
 
     @property
     def needs(self) -> str:
@@ -569,6 +591,8 @@ class UnservedTasks(msgspec.Struct, rename="camel"):
             names.append(f"the type {self.type}")
         if self.requires:
             names.append(f"roles {', '.join(self.requires)}")
+        if self.agent:
+            names.append(f"the agent {self.agent}")
         if self.member:
             names.append(f"the member {self.member}")
         return " and ".join(names) or "any role"

@@ -62,6 +62,7 @@ class _TaskPatch(msgspec.Struct):
     metadata: dict[str, Raw] | None = None
     description: str | None = None
     labels: list[str] | None = None
+    agent: str | None = None
 
 
 class _TaskEvent(msgspec.Struct, rename="camel"):
@@ -110,6 +111,7 @@ class _TaskDoc(msgspec.Struct, rename="camel"):
     type: str | None = None
     parent_id: str | None = None
     labels: list[str] = []
+    agent: str | None = None
 
 
 class TaskChange(msgspec.Struct):
@@ -121,6 +123,7 @@ class TaskChange(msgspec.Struct):
     description: str | None = None
     arguments: str | None = None
     labels: list[str] | None = None
+    agent: str | None = None
     metadata: dict[str, Raw] = {}
     result: str | None = None
     error: str | None = None
@@ -145,6 +148,8 @@ class TaskChange(msgspec.Struct):
                 self.description = replace_nul(event.patch.description)
             if event.patch.labels is not None:
                 self.labels = event.patch.labels
+            if event.patch.agent is not None:
+                self.agent = event.patch.agent
             self.metadata |= event.patch.metadata or {}
         if entry.type in _OUTCOME_EVENTS:
             self.has_outcome = True
@@ -184,8 +189,8 @@ def _apply_changes(connection: Connection, workspace: str, changes: dict[int, Ta
             created.append((*key, *_created_row(change, change.doc, change.state)))
             continue
         labels = None if change.labels is None else _encode_labels(change.labels)
-        changed = (change.text, metadata.get(n), change.description, labels)
-        if changed != (None, None, None, None):
+        changed = (change.text, metadata.get(n), change.description, labels, change.agent)
+        if changed != (None, None, None, None, None):
             texts.append((*key, *changed, *change.position))
         if change.deleted:
             deleted.append((*key, *change.position))
@@ -208,7 +213,8 @@ def _created_row(change: TaskChange, doc: Raw, state: _TaskEvent) -> tuple[Any, 
     outcome = (change.result, change.error, change.deleted)
     labels = created.labels if change.labels is None else change.labels
     parent = int(created.parent_id[2:]) if created.parent_id else None
-    details = (created.type, parent, _encode_labels(labels), change.description, change.arguments)
+    agent = created.agent if change.agent is None else change.agent
+    details = (created.type, parent, _encode_labels(labels), change.description, change.arguments, agent)
     return (*state.state_values(), *spec, *outcome, *change.position, *details)
 
 
@@ -359,6 +365,7 @@ def _stored_row(stored: StoredTask) -> dict[str, Any]:
         "error": decode_text(stored.error) if stored.error else None,
         "deleted": False,
         "type": spec.type,
+        "agent": state.agent or None,
         "parent": state.options.parent or None,
         "labels": _encode_labels(state.options.labels),
         "description": replace_nul(_decode_string(stored.description)) if stored.description else None,
@@ -388,7 +395,7 @@ def _compare_row(n: int, stored: dict[str, Any] | None, recorded: Any) -> Record
 
 def _is_equal(name: str, stored: Any, recorded: Any) -> bool:
     """Compare the values of the column `name` in the store and in SQL. JSON is compared by content."""
-    if name in ("labels", "description"):  # the text is empty if they were removed, and null if there were none
+    if name in ("labels", "description", "agent"):  # empty if they were removed, and null if there were none
         return bool((stored or "") == (recorded or ""))
     if stored == recorded or name not in JSON_COLUMNS or stored is None or recorded is None:
         return bool(stored == recorded)

@@ -42,6 +42,7 @@ class QueueStalled(EventPayload):
     cause: Literal["no_worker", "ignored"]
     type: str | UnsetType = UNSET
     member: str | UnsetType = UNSET
+    agent: str | UnsetType = UNSET
 
 
 EVENTS = (EventType("queue.stalled", "nobody has taken the next task of a queue for a minute", QueueStalled),)

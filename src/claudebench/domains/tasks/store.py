@@ -68,8 +68,17 @@ STATUSES = "pending in_progress completed failed cancelled"
 PRIORITY_STEP = 1 << 46  # the score of a task in a priority index is (100 - priority) * PRIORITY_STEP + n
 INDEXES = {"createdAt": "created", "updatedAt": "updated", "priority": "priority"}
 # The fields that the parts of a split inherit from their parent.
-INHERITED = ("type", "requires", "priority", "max_attempts", "timeout_ms", "retry_delay_ms", "retry_delay_max_ms")
-UPDATED_FIELDS = ("text", "priority", "description", "labels", "metadata")
+INHERITED = (
+    "type",
+    "requires",
+    "agent",
+    "priority",
+    "max_attempts",
+    "timeout_ms",
+    "retry_delay_ms",
+    "retry_delay_max_ms",
+)
+UPDATED_FIELDS = ("text", "priority", "description", "labels", "agent", "metadata")
 BACKLOG_TOTALS = 11  # the values in the reply of backlog.lua that precede the queues
 _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
@@ -124,6 +133,7 @@ class TaskChanges(msgspec.Struct, omit_defaults=True):
     text: str | None = None
     description: str | None = None
     labels: list[str] | None = None
+    agent: str | None = None
     metadata: dict[str, str] | None = None
 
 
@@ -260,11 +270,14 @@ class TaskStore:
         changes = _pack(_changes(updates, is_person=is_person))
         return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
-    async def retry(self, origin: Origin, n: int, epoch: int | None = None, *, is_person: bool) -> Change[model.Task]:
-        """Reset a finished task to pending. Only a user (`is_person`) may retry a dead letter."""
-        return _task_change(
-            await self.connection.change(RETRY, origin, n, "" if epoch is None else epoch, int(is_person))
-        )
+    async def retry(
+        self, origin: Origin, n: int, epoch: int | None = None, *, is_person: bool, agent: str | None = None
+    ) -> Change[model.Task]:
+        """Reset a finished task to pending, with a new `agent` if given. Only a user may retry a dead letter."""
+        ended_epoch = "" if epoch is None else epoch
+        has_choice = int(agent is not None)
+        reply = await self.connection.change(RETRY, origin, n, ended_epoch, int(is_person), has_choice, agent or "")
+        return _task_change(reply)
 
     async def delete(self, origin: Origin, n: int) -> Change[model.TaskDeleteResult]:
         (position,) = await self.connection.change(DELETE, origin, n)
@@ -379,6 +392,7 @@ def _changes(updates: model.TaskUpdates, *, is_person: bool) -> TaskChanges:
         is_person=is_person,
         status=updates.status,
         priority=updates.priority,
+        agent=updates.agent,
         text=None if updates.text is None else _json(updates.text),
         description=None if updates.description is None else _json(updates.description),
         labels=None if updates.labels is None else list(dict.fromkeys(updates.labels)),
@@ -391,13 +405,14 @@ def _json(value: object) -> str:
 
 
 def _unserved(queue: TaskQueue) -> model.UnservedTasks:
-    """Describe a queue by the parts of its signature, which has the form `@type,role,role,~member`."""
+    """Describe a queue by the parts of its signature, which has the form `@type,role,role,+agent,~member`."""
     needs, _, member = queue.signature.partition("~")
+    needs, _, agent = needs.rstrip(",").partition("+")
     roles = [name for name in needs.split(",") if name]
     type_ = ""
     if needs.startswith("@"):
         type_ = roles.pop(0).removeprefix("@")
-    return model.UnservedTasks(roles, queue.tasks, queue.waiting_ms, type_ or UNSET, member or UNSET)
+    return model.UnservedTasks(roles, queue.tasks, queue.waiting_ms, type_ or UNSET, member or UNSET, agent or UNSET)
 
 
 def _task_change(reply: list[Any]) -> Change[model.Task]:

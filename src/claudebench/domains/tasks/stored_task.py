@@ -82,6 +82,12 @@ class TaskState(msgspec.Struct, array_like=True):
     queued_ms: int = 0  # since when the task waits in its queue
     options: OptionalTaskState = NO_OPTIONS
 
+    @property
+    def agent(self) -> str:
+        """The agent and model that the task has chosen, or ''."""
+        _, _, rest = self.sig.partition("+")
+        return rest.partition(",")[0]
+
 
 class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     """The fields that are set when a task is created."""
@@ -98,6 +104,7 @@ class TaskSpec(msgspec.Struct, rename="camel", omit_defaults=True):
     timeout_ms: int | None = None
     parent_id: str | None = None
     labels: list[str] = []  # at creation; OptionalTaskState has the current labels
+    agent: str | None = None  # at creation; the signature has the current one
     member: str = ""
 
 
@@ -200,6 +207,7 @@ def make_task(n: int, spec: TaskSpec, state: TaskState) -> Task:
         traceparent=spec.traceparent or UNSET,
         type=spec.type or UNSET,
         member=spec.member or UNSET,
+        agent=state.agent if "+" in state.sig else UNSET,
         parent_id=spec.parent_id or UNSET,
         timeout_ms=spec.timeout_ms or UNSET,
         retry_delay_ms=spec.retry_delay_ms or UNSET,
@@ -246,11 +254,12 @@ def merge_metadata(metadata: Raw, changed: bytes) -> Raw:
 # -- creating a task
 
 
-def signature(type_: str | None, requires: list[str], member: str = "") -> str:
-    """Return the name of the queue for tasks with this type, roles and member, which `core/ledger/queue.lua` reads."""
+def signature(type_: str | None, requires: list[str], member: str = "", agent: str | None = None) -> str:
+    """Return the name of the queue for tasks with these needs and this member, which `core/ledger/queue.lua` reads."""
     type_part = [f"@{type_}"] if type_ else []
+    agent_part = [f"+{agent}"] if agent else []
     member_part = [f"~{member}"] if member else []
-    return ",".join([*type_part, *sorted(set(requires)), *member_part])
+    return ",".join([*type_part, *sorted(set(requires)), *agent_part, *member_part])
 
 
 class TaskToCreate(msgspec.Struct, omit_defaults=True):
@@ -294,6 +303,7 @@ def task_to_create(
         timeout_ms=request.timeout_ms,
         parent_id=request.parent_id,
         labels=list(dict.fromkeys(request.labels)),
+        agent=request.agent or None,
         member=member,
         correlation_id=correlation_id,
         traceparent=traceparent,
@@ -302,7 +312,7 @@ def task_to_create(
         doc=_encode(spec).decode(),
         priority=request.priority,
         max_attempts=request.max_attempts,
-        sig=signature(request.type, request.requires, member),
+        sig=signature(request.type, request.requires, member, request.agent),
         depends_on=" ".join(task_id[2:] for task_id in spec.depends_on),
         delay_ms=request.delay_ms,
         run_at_ms=_unix_ms(request.run_at) if request.run_at else 0,

@@ -49,6 +49,7 @@ TASKS = Table(
     Column("labels", Text),  # JSON, '' for none
     Column("description", Text),
     Column("arguments", Text),  # JSON
+    Column("agent", Text),  # '' if the choice was removed
     sqlite_with_rowid=False,
 )
 HISTORY = Table(
@@ -73,7 +74,7 @@ STATE_COLUMNS = (
     *("updated_ms", "finished_ms", "dead_letter", "waits_for", "blocked", "lost", "releases", "run_at_ms"),
 )
 _POSITION_COLUMNS = ("ms", "seq")
-_DETAIL_COLUMNS = ("type", "parent", "labels", "description", "arguments")
+_DETAIL_COLUMNS = ("type", "parent", "labels", "description", "arguments", "agent")
 _IF_NEWER = "WHERE tasks.workspace = v.workspace AND tasks.n = v.n AND (tasks.ms, tasks.seq) < (v.ms, v.seq)"
 
 
@@ -117,9 +118,10 @@ UPDATE_OUTCOME = BulkStatement(
 )
 UPDATE_TEXT = BulkStatement(
     "UPDATE tasks SET text = coalesce(v.text, tasks.text), metadata = coalesce(v.metadata, tasks.metadata), "
-    "description = coalesce(v.description, tasks.description), labels = coalesce(v.labels, tasks.labels) "
+    "description = coalesce(v.description, tasks.description), labels = coalesce(v.labels, tasks.labels), "
+    "agent = coalesce(v.agent, tasks.agent) "
     f"FROM {{rows}} {_IF_NEWER}",
-    _columns("text", "metadata", "description", "labels", *_POSITION_COLUMNS),
+    _columns("text", "metadata", "description", "labels", "agent", *_POSITION_COLUMNS),
 )
 DELETE_TASKS = BulkStatement(
     f"UPDATE tasks SET deleted = true, {_set(_POSITION_COLUMNS, 'v')} FROM {{rows}} {_IF_NEWER}",

@@ -191,7 +191,7 @@ async def release(request: model.TaskReleaseRequest, context: Context, tasks: Ta
 
 @handler("task.update", right="work", consistency=LINEARIZABLE)
 async def update(request: model.TaskUpdateRequest, context: Context, tasks: TaskStore) -> model.Task:
-    """Change the text, description, priority, labels, metadata and status of a task atomically."""
+    """Change the text, description, priority, labels, agent, metadata and status of a task atomically."""
     n = model.task_number(request.id)
     origin = context.origin(request.instance_id or "")
     is_person = context.identity.has_right("person")
@@ -203,7 +203,8 @@ async def retry(request: model.TaskRetryRequest, context: Context, tasks: TaskSt
     """Reset a finished task to pending, and its attempts to 0. A dead letter needs a user's token, not an agent's."""
     n = model.task_number(request.id)
     is_person = context.identity.has_right("person")
-    return context.record_change(await tasks.retry(context.origin(), n, request.epoch, is_person=is_person))
+    retried = await tasks.retry(context.origin(), n, request.epoch, is_person=is_person, agent=request.agent)
+    return context.record_change(retried)
 
 
 @handler("task.cancel", right="work", consistency=LINEARIZABLE)

@@ -27,6 +27,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
+from claudebench.agent_choice import split_agent
 from claudebench.core.rpc.context import Change
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.tasks.model import TaskClaimResult, script_fence, task_number
@@ -88,10 +89,17 @@ class RoleGroup:
     def covers(self, required: str) -> bool:
         """Return whether these instances can claim from the queue `required`, like `covers` in `queue.lua`."""
         needs, _, member = required.partition("~")
+        needs, _, choice = needs.rstrip(",").partition("+")
+        if choice and not self._runs_agent(choice):
+            return False
         has_roles = all(f",{role}," in self.roles for role in needs.split(",") if role)
         takes_from = f",~{member or OWNER}," in self.roles or f",~{EVERYBODY}," in self.roles
         # Task types begin with `@`. An instance with types gets no task without a type.
-        return has_roles and takes_from and ("@" in required) == ("@" in self.roles)
+        return has_roles and takes_from and ("@" in needs) == (",@" in self.roles)
+
+    def _runs_agent(self, choice: str) -> bool:
+        is_paused = f",!{choice}," in self.roles
+        return f",+{split_agent(choice).agent}," in self.roles and not is_paused
 
     @contextmanager
     def add_idle(self, claim: WaitingClaim) -> Iterator[None]:

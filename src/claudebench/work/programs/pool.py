@@ -4,6 +4,9 @@ Each program has a circuit breaker. A usage limit opens it until that limit rese
 row that fail at once. When the pause is over, one run goes first, as a probe. If it fails in the same way, the next
 pause is twice as long as the previous one. A worker whose programs are all paused claims nothing.
 
+A task can choose an agent and a model. Each model has its own circuit breaker, because it can have its own usage limit.
+The server knows the paused choices, and keeps their tasks in the queue while other tasks run.
+
 Pauses follow the wall clock, because the monotonic one stands still while a laptop sleeps.
 """
 
@@ -13,8 +16,9 @@ import asyncio
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from time import localtime, strftime, time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.agent_choice import is_same_agent, parse_agent, split_agent
 from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.retry import doubled_s
 from claudebench.work.programs.program import last_line
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
 TICK_S = 0.25
 PUBLISH_S = 1.0
 REASON_MAX = 2_000  # characters
+PAUSED_CHOICES_MAX = 100  # as many as `instance.set_pause` accepts
 AT_ONCE_S = 10.0  # a failure within this time suggests a broken program rather than a hard task
 FAILURES_MAX = 5  # such failures in a row pause the program
 PROBE_S = 60.0  # a probe that runs for this long has succeeded
@@ -53,6 +58,7 @@ class ProgramState:
     """The circuit breaker of one program.
 
     Args:
+        is_on_demand: the worker was not started with this model, so only tasks that name it get it.
         runs: the number of runs in progress.
         failures: the number of tasks in a row that have failed at once.
         pauses: the number of pauses in a row, which determines the length of the next one.
@@ -64,6 +70,7 @@ class ProgramState:
     """
 
     program: Program
+    is_on_demand: bool = False
     runs: int = 0
     failures: int = 0
     pauses: int = 0
@@ -78,12 +85,28 @@ class ProgramState:
         """Whether the program is paused, and it is too early for a probe."""
         return bool(self.reason) and time() < self.until
 
+    @property
+    def is_usable(self) -> bool:
+        """Whether a run can start now, possibly as a probe."""
+        return not self.is_waiting and not self.probe_began
+
+
+class PublishedPause(NamedTuple):
+    """A worker's pause, as the fields of `instance.set_pause`."""
+
+    reason: str = ""
+    claims: bool = True
+    agents: tuple[str, ...] = ()
+
 
 class ProgramPool:
     """The programs of a worker. `on_event` receives `paused` or `resumed`, and a sentence for the user."""
 
     def __init__(self, programs: Sequence[Program], client: AsyncClient, on_event: Callable[[str, str], None]) -> None:
         self._states = {program: ProgramState(program) for program in programs}
+        self._defaults = list(self._states.values())  # for tasks that choose no agent
+        self._published: PublishedPause | None = PublishedPause()  # what the server has; None if unknown
+        self._publishing = asyncio.Lock()
         self._client = client
         self._on_event = on_event
         self._task_loop: TaskLoop | None = None  # set by `control`
@@ -104,7 +127,7 @@ class ProgramPool:
         self._task_loop = loop
         self._update_claim_limit()
         clock = asyncio.create_task(self._follow_clock())
-        publisher = asyncio.create_task(self._publish(loop.instance_id))
+        publisher = asyncio.create_task(self._keep_published())
         try:
             yield
         finally:
@@ -116,22 +139,26 @@ class ProgramPool:
                 await asyncio.wait([self._queue_pause_task])  # `asyncio.run` hangs on a task that is starting a process
 
     @contextmanager
-    def use(self, preferred: str = "") -> Iterator[Program]:
+    def use(self, preferred: str = "", chosen: str = "") -> Iterator[Program]:
         """Yield a program for one run: the preferred one unless it is paused, or else the least busy one.
 
+        `chosen` is the task's `AGENT[:MODEL]`, if it has one. No other agent or model replaces it.
         If the program's pause has just run out, this run is its probe, and no other run gets the program meanwhile.
 
         Raises:
-            Paused: all programs are paused, or the queue is.
+            Paused: all suitable programs are paused, or the queue is.
         """
-        usable = [state for state in self._states.values() if not state.is_waiting and not state.probe_began]
+        candidates = self._find_states(chosen) or [self._add_model(chosen)]
+        usable = [state for state in candidates if state.is_usable]
         if self._queue_pause_reason or not usable:
-            delay_s = 0 if self._queue_pause_reason else min(state.delay_s for state in self._states.values())
-            if delay_s and self._task_loop:
+            delay_s = 0 if self._queue_pause_reason else min(state.delay_s for state in candidates)
+            if (delay_s or chosen) and self._task_loop:
                 self._task_loop.is_patient = True  # the worker has delayed the task, so it must not end without it
             raise Paused("; ".join(self.reasons), delay_s)
         matching = [state for state in usable if state.program.name == preferred]
-        state = min(matching or usable, key=lambda candidate: candidate.runs)
+        # Another model of the same agent can still resume the conversation.
+        same_agent = [state for state in usable if is_same_agent(state.program.name, preferred)]
+        state = min(matching or same_agent or usable, key=lambda candidate: candidate.runs)
         is_probe = bool(state.reason)
         if is_probe:
             state.probe_began = time()
@@ -143,11 +170,41 @@ class ProgramPool:
             if is_probe:
                 state.probe_began = 0
 
+    def _find_states(self, chosen: str) -> list[ProgramState]:
+        """Return the programs that fit a task's choice. Without a model, those are the run's models of its agent."""
+        if not chosen:
+            return self._defaults
+        choice = split_agent(chosen)
+        if choice.model:
+            return [state for state in self._states.values() if state.program.choice == choice]
+        return [state for state in self._defaults if state.program.choice and state.program.choice.agent == chosen]
+
+    def _add_model(self, chosen: str) -> ProgramState:
+        """Add a program for a model that only a task has chosen."""
+        choice = parse_agent(chosen)
+        presets = self._find_states(choice.agent)
+        if not presets:
+            raise Paused(f"this worker does not have {choice.agent}")
+        program = presets[0].program.with_model(choice.model)
+        self._states[program] = ProgramState(program, is_on_demand=True)
+        return self._states[program]
+
+    def _list_choices(self, condition: Callable[[ProgramState], bool]) -> tuple[str, ...]:
+        """Return the choices, with and without a model, whose programs all meet a condition."""
+        choices = [program.choice for program in self._states if program.choice]
+        names = {str(choice) for choice in choices} | {choice.agent for choice in choices}
+        return tuple(name for name in sorted(names) if all(map(condition, self._find_states(name))))
+
     def record(self, program: Program, job: Job, ending: Ending) -> bool:
         """Update a program's circuit breaker after a run. Return True if the run should not count against the task."""
         state = self._states[program]
         if ending.limit_resets_at is not None:
             self._pause_for_limit(state, ending.limit_resets_at)
+            return True
+        if ending.model_error:
+            if state.is_on_demand:  # the task has named a wrong model
+                return False
+            self._pause_for_model(state, job.mask(ending.model_error))
             return True
         program_works = ending.code in {0, TRY_LATER} or ending.seconds >= AT_ONCE_S or "outcome" in ending.report
         if program_works:
@@ -223,6 +280,13 @@ class ProgramPool:
         end = strftime("%H:%M" if state.until < now + DAY_S else "%d %b %H:%M", localtime(state.until))
         self._set_paused(state, f"{state.program.name} has reached its usage limit, paused until {end}")
 
+    def _pause_for_model(self, state: ProgramState, error: str) -> None:
+        """Pause a program whose model is wrong. Every task would fail in the same way."""
+        state.until = time() + LIMIT_PAUSE_MAX_S
+        state.delay_s = 0
+        state.is_awaited = False
+        self._set_paused(state, f"{state.program.name} is paused; correct the model in --agent: {error}")
+
     def _pause_with_backoff(self, state: ProgramState, reason: str) -> None:
         """Pause a failing program, for twice as long as the last time. A pause that has not run out is unchanged."""
         if not state.is_waiting:
@@ -239,7 +303,7 @@ class ProgramPool:
         if reason != state.reason:
             state.reason = reason
             message = reason
-            if active := [other.program.name for other in self._states.values() if not other.reason]:
+            if active := [other.program.name for other in self._defaults if not other.reason]:
                 verb = "continues" if len(active) == 1 else "continue"
                 message += f"; {join_names(active)} {verb}"
             self._on_event("paused", message)
@@ -259,7 +323,8 @@ class ProgramPool:
         """Limit the loop's claims: none while the queue is paused, and only probes while all programs are paused."""
         if not self._task_loop:
             return
-        states = self._states.values()
+        self._task_loop.skipped_agents = self._list_choices(lambda state: state.is_waiting and not state.is_awaited)
+        states = self._defaults
         if self._queue_pause_reason:
             self._task_loop.throttle(jobs_max=0, is_awaited=False)
         elif all(state.reason for state in states):
@@ -272,29 +337,41 @@ class ProgramPool:
         """Periodically allow the probes that are due, and resume programs whose probe has run long enough."""
         while True:
             await asyncio.sleep(TICK_S)
-            for state in self._states.values():
+            for state in list(self._states.values()):
                 if state.probe_began and time() > state.probe_began + PROBE_S:
                     self._resume(state)
+                if state.is_on_demand and not state.runs and time() > state.until + PROBE_S:
+                    del self._states[state.program]  # tasks can name any number of models
             self._update_claim_limit()
 
-    async def _publish(self, instance_id: str) -> None:
-        """Keep the pauses on the server up to date, and resume if the user has ended them there."""
-        published: tuple[str, bool] | None = ("", True)  # the `reason` and `claims` on the server; None if unknown
+    async def _keep_published(self) -> None:
         while True:
             await asyncio.sleep(PUBLISH_S)
-            claims = not self._queue_pause_reason and not all(state.reason for state in self._states.values())
-            reason = to_utf8("\n".join(self.reasons)[:REASON_MAX])
-            with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
-                if (reason, claims) != published:
-                    published = None  # the call can take effect although it fails
-                    await self._client.call("instance.set_pause", instanceId=instance_id, reason=reason, claims=claims)
-                    published = (reason, claims)
-                elif reason:
-                    reply = await self._client.call("system.heartbeat", instanceId=instance_id)
-                    if "paused" not in reply:
-                        published = None
-                        if reply["alive"]:  # the server still knows this worker, so the user has ended the pause
-                            self._resume_all()
+            await self.publish()
+
+    async def publish(self) -> None:
+        """Update the pauses on the server, and resume if the user has ended them there."""
+        if self._task_loop:
+            async with self._publishing:
+                with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
+                    await self._exchange_pause(self._task_loop.instance_id)
+
+    async def _exchange_pause(self, instance_id: str) -> None:
+        pause = PublishedPause(
+            reason=to_utf8("\n".join(self.reasons)[:REASON_MAX]),
+            claims=not self._queue_pause_reason and not all(state.reason for state in self._defaults),
+            agents=self._list_choices(lambda state: not state.is_usable)[:PAUSED_CHOICES_MAX],
+        )
+        if pause != self._published:
+            self._published = None  # the call can take effect although it fails
+            await self._client.call("instance.set_pause", instanceId=instance_id, **pause._asdict())
+            self._published = pause
+        elif pause.reason:
+            reply = await self._client.call("system.heartbeat", instanceId=instance_id)
+            if "paused" not in reply:
+                self._published = None
+                if reply["alive"]:  # the server still knows this worker, so the user has ended the pause
+                    self._resume_all()
 
     def _resume_all(self) -> None:
         self._resume_queue()

@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
+    from claudebench.agent_choice import AgentChoice
+
 
 class Assignment(NamedTuple):
     """The work for one run of a program.
@@ -65,6 +67,7 @@ class Ending:
         error: the error with which a coding agent has given up.
         announced_reset: the Unix time at which a usage limit ends, although the agent may still continue.
         limit_resets_at: set if it reached a usage limit: the Unix time of the reset, or 0 if that is unknown.
+        model_error: the agent's message if the chosen model does not exist, or the account cannot use it.
         is_over_budget: a budget has stopped it.
         report: what the server knows about the run, such as the outcome that the agent has reported.
     """
@@ -77,6 +80,7 @@ class Ending:
     error: str = ""
     announced_reset: float = 0
     limit_resets_at: float | None = None
+    model_error: str = ""
     is_over_budget: bool = False
     report: RunReportReply = field(default_factory=RunReportReply)
 
@@ -95,12 +99,18 @@ class Program:
 
     agent = ""
     """The coding agent that it is, if any."""
+    choice: AgentChoice | None = None
+    """The agent and model by which a task can choose it. A command of the user has none."""
     has_hooks = False
     """Whether the server must receive hooks from each of its runs."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self.command = command
         self.name = PurePath(command[0]).name
+
+    def with_model(self, model: str) -> Program:
+        """Return the same agent with another model. Only a program with a `choice` supports this."""
+        raise NotImplementedError
 
     def launch(self, assignment: Assignment) -> Launch:
         """Return how to start the program.

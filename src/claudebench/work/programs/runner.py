@@ -130,10 +130,14 @@ class ProgramRunner:
         # A task that was split into subtasks is claimed again only after all of them are completed.
         if job.task.get("isSplit"):
             return {"summary": PARTS_COMPLETED}
+        prompt = f"Do the task {job.id}: {job.text}\n\n{job.task.get('description', '')}".strip()
+        assignment = Assignment(job.task, Path.cwd(), prompt)
         while True:
-            with self.pool.use() as program:
+            with self.pool.use(chosen=job.task.get("agent", "")) as program:
+                if program.choice:
+                    await self.save_agent(job, program)
                 try:
-                    ending = await self.run_once(job, program, Assignment(job.task, Path.cwd()), os.environ)
+                    ending = await self.run_once(job, program, assignment, os.environ)
                 except Unguarded as error:
                     self.pool.pause(program, str(error))
                     continue
@@ -145,6 +149,12 @@ class ProgramRunner:
             raise SplitTask(parts)
         summary = ending.report.get("summary")
         return {"output": ending.output, "summary": summary} if summary else {"output": ending.output}
+
+    async def save_agent(self, job: Job, program: Program) -> None:
+        """Record in the task's metadata which agent and model run it."""
+        if job.task["metadata"].get("agent") != program.name:
+            await self.call("task.update", id=job.id, epoch=job.epoch, updates={"metadata": {"agent": program.name}})
+            job.task["metadata"]["agent"] = program.name
 
     async def run_once(
         self,
@@ -260,9 +270,7 @@ class ProgramRunner:
         if ending.code == TRY_LATER:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:
-            reason = last_line(job.mask(ending.error or ending.output))
-            detail = f": {reason}" if reason else ""
-            raise FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
+            raise _describe_failure(job, program, ending)
 
     async def call(self, method: str, **params: Any) -> Any:
         """Call a command about a task, as `call_until_answered` does.
@@ -288,6 +296,15 @@ class ProgramRunner:
                     log.warning("%s; trying again", error)
                 is_logged = True
                 await asyncio.sleep(RETRY_S)
+
+
+def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:
+    if ending.model_error:  # another attempt would fail in the same way
+        retry = f"claudebench task retry {job.id} --agent AGENT:MODEL"
+        return FailTask(f"{program.name}: {job.mask(ending.model_error)} · To choose another model: {retry}")
+    reason = last_line(job.mask(ending.error or ending.output))
+    detail = f": {reason}" if reason else ""
+    return FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 
 
 def _read_line(program: Program, assignment: Assignment, line: str, ending: Ending) -> str | None:

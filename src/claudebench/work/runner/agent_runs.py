@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from claudebench.agent_choice import is_same_agent, split_agent
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import find_message, without_task_trailer
@@ -136,7 +137,7 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
     job = attempt.job
     pool = attempt.programs.pool
     while True:
-        with pool.use(preferred=worktree.state.agent) as program:
+        with pool.use(preferred=worktree.state.agent, chosen=job.task.get("agent", "")) as program:
             ending = await _run_program(attempt, worktree, program)
             if ending is None:
                 continue
@@ -145,7 +146,9 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
                 return program, ending
         if ending.answer and not ending.error:  # leave its last message for the agent that continues
             text = fit(job.mask(ending.answer), SHORT_BYTES_MAX)
-            await attempt.programs.call("task.comment", id=job.id, text=text, instanceId=program.name)
+            await attempt.programs.call(
+                "task.comment", id=job.id, text=text, instanceId=split_agent(program.name).agent
+            )
 
 
 async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Program) -> Ending | None:
@@ -157,13 +160,15 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     state = worktree.state
     task = await _read_task(attempt.programs, job, state)
     previous_agent = state.agent
-    conversation = state.conversation if previous_agent == program.name else ""
+    previous_conversation = state.conversation
+    conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
     rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
     style = await attempt.queue.commit_style()
     prompt = write_prompt(task, attempt.change, worktree, rule, style, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     assignment = Assignment(task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree))
 
+    await attempt.programs.save_agent(job, program)
     state.agent = program.name
     state.conversation = conversation
     worktree.save_state()
@@ -184,6 +189,11 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     if program.has_hooks and ended_normally and not ending.report["guarded"]:
         attempt.programs.pool.pause_queue(NO_HOOK.format(program.name, job.id), until=wait_forever)
         raise Paused("the queue is paused")
+
+    if ending.model_error:  # no model has read the prompt, so the earlier conversation is the one to resume
+        state.agent = previous_agent
+        _save_conversation(worktree, previous_conversation)
+        return ending
 
     # A limit can stop an agent before it prints its conversation id. The earlier id is then still valid.
     hit_limit = ending.limit_resets_at is not None or ending.is_over_budget

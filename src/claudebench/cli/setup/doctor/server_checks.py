@@ -112,6 +112,8 @@ def _describe_unserved(queue: dict[str, Any], workspace: str) -> Finding:
         needs.append(f"the type {queue['type']}")
     if queue["requires"]:
         needs.append(f"the roles {', '.join(queue['requires'])}")
+    if "agent" in queue:
+        needs.append(f"the agent {queue['agent']}")
     if not needs:
         return warning(
             f"{waiting}, and no agent is running there", 'open an agent there, and write: "take the next task"'

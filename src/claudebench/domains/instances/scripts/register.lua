@@ -53,7 +53,7 @@ if is_new or restarted then incarnation = incarnation + 1 end
 redis.call('HSET', k_inst(actor), 'doc', doc, 'roles', roles, 'capacity', capacity, 'deadAfterMs', dead_after_ms,
   'beatingMs', heartbeat_timeout_ms, 'incarnation', incarnation, 'bootId', boot)
 redis.call('HDEL', k_inst(actor), 'offline')
-if restarted then redis.call('HDEL', k_inst(actor), 'pause', 'claims') end
+if restarted then redis.call('HDEL', k_inst(actor), 'pause', 'claims', 'pausedAgents') end
 redis.call('ZREM', k_offline, actor)
 redis.call('ZADD', k_alive, now_ms + dead_after_ms, actor)
 return {emit('instance.registered', actor,

@@ -3,15 +3,18 @@
 -- flags  allow-oom
 -- uses  clock event refuse
 -- KEYS  inst
--- ARGV  given_ms actor meta instance reason claims
+-- ARGV  given_ms actor meta instance reason claims agents
+-- `agents` has the paused choices as roles, such as '!codex,!claude:opus,'. See runs_agent in core/ledger/queue.lua.
 -- Returns {position}. A call that changes nothing returns the position of the newest event.
-local doc, old_reason, old_claims = unpack(redis.call('HMGET', k_inst(instance), 'doc', 'pause', 'claims'))
+local record = redis.call('HMGET', k_inst(instance), 'doc', 'pause', 'claims', 'pausedAgents')
+local doc, old_reason, old_claims, old_agents = unpack(record)
 if not doc then return refuse(NOT_FOUND, 'there is no such instance', 'instanceId', instance) end
-local is_unchanged = reason == (old_reason or '') and (reason == '' or claims == old_claims)
+local has_same_scope = claims == old_claims and agents == (old_agents or '')
+local is_unchanged = reason == (old_reason or '') and (reason == '' or has_same_scope)
 if is_unchanged then return {last_position()} end
 if reason == '' then
-  redis.call('HDEL', k_inst(instance), 'pause', 'claims')
+  redis.call('HDEL', k_inst(instance), 'pause', 'claims', 'pausedAgents')
   return {emit('instance.resumed', instance, cjson.encode({instanceId = instance}))}
 end
-redis.call('HSET', k_inst(instance), 'pause', reason, 'claims', claims)
+redis.call('HSET', k_inst(instance), 'pause', reason, 'claims', claims, 'pausedAgents', agents)
 return {emit('instance.paused', instance, cjson.encode({instanceId = instance, reason = reason}))}

@@ -60,6 +60,7 @@ else facts = explain_ready(t) end
 facts.status = t.status
 facts.now_ms = now_ms
 facts.required = needs_in(t.sig)
+facts.agent = agent_in(t.sig)
 facts.attempts = t.attempts
 facts.member = member_in(t.sig)
 return cmsgpack.pack(facts)

@@ -1,19 +1,29 @@
 -- retry: resets a finished task to pending. Only a user can retry a dead letter.
 --
--- uses  presence sweep task transitions refuse event
--- ARGV  given_ms actor meta n epoch is_person
--- `epoch` is the epoch in which the task ended, or ''.
+-- uses  presence sweep task task_agent transitions refuse event
+-- ARGV  given_ms actor meta n epoch is_person has_choice choice
+-- `epoch` is the epoch in which the task ended, or ''. If `has_choice` is 1, `choice` replaces the task's agent.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
+if has_choice == '1' and t.status == 'pending' then
+  return refuse(CONFLICT, 'the task is pending; change its agent with: claudebench task update t-' .. t.n
+    .. " --agent '" .. choice .. "'", 'status', t.status)
+end
 if t.options.is_asking then return refuse_asking(t) end
 if not finished(t) then
   return refuse(CONFLICT, 'the task is ' .. t.status .. ', so it cannot be retried', 'status', t.status)
 end
 if is_stale(t, epoch) then return stale(t, 'the task was retried, and has ended again') end
-local refusal = refuse_reopen(t, is_person == '1')
+local has_new_agent = has_choice == '1' and changes_agent(t, choice)
+local refusal = refuse_reopen(t, is_person == '1') or (has_new_agent and refuse_agent(t, choice))
 if refusal then return refusal end
 
+if has_new_agent then
+  set_agent(t, choice)
+  local patch = '"changed":["agent"],"patch":' .. cjson.encode({agent = choice})
+  emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. patch .. '}')
+end
 local position = retry_task(t)
 return {position, t.n, unpack(stored(n))}

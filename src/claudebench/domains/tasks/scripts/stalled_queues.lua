@@ -13,7 +13,7 @@ local QUEUES_CHECKED = 16
 local OFFLINE_CHECKED = 100
 local AT = string.byte('@')
 local CAUSES = {next = 'ignored', leader = 'ignored', no_worker = 'no_worker', session = 'no_worker',
-  type = 'no_worker', roles = 'no_worker', member = 'no_worker'}
+  type = 'no_worker', roles = 'no_worker', member = 'no_worker', agent = 'no_worker'}
 
 -- Returns whether instance i has worked on tasks before, but works on none now. This excludes busy workers, and
 -- instances that never claim, such as those that only vote.
@@ -47,6 +47,7 @@ local function report(t, cause)
   local fields = {}
   if string.byte(t.sig) == AT then table.insert(fields, '"type":' .. table.remove(roles, 1)) end
   if member_in(t.sig) ~= '' then table.insert(fields, '"member":"' .. member_in(t.sig) .. '"') end
+  if agent_in(t.sig) then table.insert(fields, '"agent":' .. cjson.encode(agent_in(t.sig))) end
   table.insert(fields, '"requires":[' .. table.concat(roles, ',') .. ']')
   table.insert(fields, '"tasks":' .. (redis.call('HGET', k_sigs, t.sig) or 1))
   table.insert(fields, '"waitingMs":' .. (now_ms - t.ready_ms))

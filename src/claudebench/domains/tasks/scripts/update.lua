@@ -1,8 +1,8 @@
--- update: changes the text, description, priority, labels, metadata and status of a task.
+-- update: changes the text, description, priority, labels, agent, metadata and status of a task.
 -- Assessment: TASK_UPDATE
 --
 -- flags  allow-oom
--- uses  presence sweep transitions claiming task queue refuse ownership event
+-- uses  presence sweep transitions claiming task task_agent queue refuse ownership event
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n instance epoch update
 -- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
@@ -50,6 +50,7 @@ end
 
 local function apply(t, new)
   local fields = {}
+  if new.agent then set_agent(t, new.agent) end
   if new.labels then relabel(t, new.labels) end
   if new.priority then reprioritise(t, new.priority) end
   for _, name in ipairs({'description', 'text', 'metadata'}) do
@@ -62,11 +63,11 @@ local function apply(t, new)
 end
 
 -- Returns whether a user may make this update to another user's task. They can start it for an instance, and while
--- they hold it, end it and record its worktree and parts. They write nothing that the task's user would run.
+-- they hold it, end it and record its worktree, agent and parts. They write nothing that its user would run.
 local function is_open_to_others(t, new, caller)
-  if new.text or new.description or new.priority or new.labels then return false end
+  if new.text or new.description or new.priority or new.labels or new.agent then return false end
   for key in pairs(new.metadata or {}) do
-    local is_landing_key = key == 'worktree' or key == 'parts:' .. calling_member()
+    local is_landing_key = key == 'worktree' or key == 'agent' or key == 'parts:' .. calling_member()
     if not holds(t) or not is_landing_key then return false end
   end
   return holds(t) or (new.status == 'in_progress' and caller ~= '')
@@ -99,11 +100,13 @@ elseif starts then
 elseif finishes then
   refusal = may_end(t, instance, epoch, status)
 end
+if new.agent and not changes_agent(t, new.agent) then new.agent = nil end
+if new.agent and not refusal then refusal = refuse_agent(t, new.agent) end
 if refusal then return refusal end
 
 local position
 drop_unchanged(t, new)
-if new.text or new.priority or new.metadata or new.description or new.labels then
+if new.text or new.priority or new.metadata or new.description or new.labels or new.agent then
   apply(t, new)
   position = emit('task.updated', 't-' .. t.n, '{' .. task_members(t) .. ',' .. new.changed .. '}')
 end

@@ -65,12 +65,19 @@ local function candidate_state(t, i, limits)
   return has_room(i, limits) and 'able' or 'capacity'
 end
 
+-- Describes an instance that has the task's type and roles, but whose agent is missing or paused.
+local function describe_agent_mismatch(t, i, limits)
+  if not has_agent(limits, agent_in(t.sig)) then return {reason = 'agent', instances = {i}, distance = 0} end
+  return {reason = 'agent_paused', instances = {i}, pause = redis.call('HGET', k_inst(i), 'pause'), distance = -1}
+end
+
 -- Describes what instance i lacks to claim the task. The lower its `distance`, the better it matches.
 local function describe_mismatch(t, i, limits)
   local missing = missing_roles(limits, t.sig)
   local task_type = string.match(t.sig, '^@[^,]+')
   local neither_has_type = not task_type and not limits.has_types
   if neither_has_type or limits.has[task_type] then
+    if #missing == 0 then return describe_agent_mismatch(t, i, limits) end
     return {reason = 'roles', instances = {i}, roles = missing, distance = #missing}
   end
   return {reason = 'type', instances = {i}, roles = missing, distance = #missing + WRONG_TYPE_DISTANCE}
