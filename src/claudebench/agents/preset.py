@@ -7,8 +7,11 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.programs.program import Launch
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Assignment, Ending
 
 Json = dict[str, Any]
@@ -46,8 +49,8 @@ class Preset(ABC):
         return launch
 
     @abstractmethod
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record the facts of one output event in `ending`, and return the text to show for it, if any.
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record the facts of one output event in `ending`, and yield the texts to show for it.
 
         It may raise if a field is missing or has an unexpected type.
         """
@@ -56,19 +59,19 @@ class Preset(ABC):
         """Complete `ending` after the agent has exited, with facts that its events did not contain."""
 
 
-def describe_call(tool: str, parameters: Any) -> str:
+def describe_call(tool: str, parameters: Any) -> OutputText:
     """Return one short line about a tool call."""
     values = [parameters.get(name) for name in _MAIN_PARAMETERS] if isinstance(parameters, dict) else [parameters]
     main_value = next(filter(None, values), "")
     line = " ".join(f"> {tool} {main_value}".split())
-    return line[:CALL_CHARS_MAX]
+    return OutputText("call", line[:CALL_CHARS_MAX])
 
 
-def record_retry(ending: Ending, wait_s: float) -> str:
+def record_retry(ending: Ending, wait_s: float) -> OutputText:
     """Return a line about an agent that waits before it repeats a request to its model.
 
     A wait above `LONG_WAIT_S` is also recorded in `ending` as a usage limit, which makes the worker stop the agent.
     """
     if wait_s > LONG_WAIT_S:
         ending.limit_resets_at = time.time() + wait_s
-    return f"the model has refused a request; the next one follows in {wait_s:.0f} s"
+    return OutputText("log", f"the model has refused a request; the next one follows in {wait_s:.0f} s")

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from claudebench.agents.preset import Preset
     from claudebench.work.programs.program import Assignment, Ending, Launch
+    from claudebench.worker.job import OutputText
 
 PRESETS: dict[str, Preset] = {
     name: import_module(f"{agent.package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
@@ -66,13 +67,13 @@ class AgentProgram(Program):
             return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
         return self._preset.launch([*self.command, *self._preset.model_arguments(self.model)], assignment)
 
-    def read(self, line: str, ending: Ending) -> str | None:
-        """Record the event in an output line in `ending`, and return the text to show, or None to hide the line."""
+    def read(self, line: str, ending: Ending) -> list[OutputText]:
+        """Record the event in an output line in `ending`, and return the texts to show for it."""
         with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # not a known event
-            text = self._preset.read(json.loads(line), ending)
+            pieces = [piece for piece in self._preset.read(json.loads(line), ending) if piece.text.strip()]
             if not self._is_custom:
-                return text or None
-        return line
+                return pieces
+        return super().read(line, ending)
 
     def finish(self, ending: Ending) -> None:
         """Complete the result of a run that has exited. An error or a usage limit makes its exit code non-zero."""

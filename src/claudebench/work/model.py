@@ -145,6 +145,13 @@ class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
     is_generated: bool = False  # a lock file, for example; review shows it last
 
 
+class ChangedFiles(msgspec.Struct, frozen=True):
+    """The first of the `count` files that a running agent has changed. It is the task's metadata `changedFiles`."""
+
+    paths: list[str] = []
+    count: int = 0
+
+
 class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=True):
     """The content of a change, as review shows it.
 

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from functools import cache
 from importlib import import_module
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -17,6 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 CancelReason = Literal["lost", "timeout", "stopped"]
+OutputKind = Literal["log", "message", "call", "setup", "check", "note"]
+"""What a task's output is: a program's log, an agent's message or tool call, the output of the setup or of a check, or
+the worker's note. There is no kind for the user's words, so no output can pass for them."""
+NOTE_START = "[ClaudeBench: "
 OUTPUT_MAX = 1_048_576  # bytes of output per task
 OUTPUT_CALL_MAX = 65_536  # bytes of output per `task.report` call
 CHUNK_CHARACTERS = OUTPUT_CALL_MAX // 8  # a character has up to 6 bytes in JSON
@@ -45,6 +49,13 @@ def _encode_other(value: Any) -> Any:
 
 
 _encode = msgspec.json.Encoder(enc_hook=_encode_other).encode
+
+
+class OutputText(NamedTuple):
+    """A piece of a task's output."""
+
+    kind: OutputKind
+    text: str
 
 
 class FailTask(Exception):
@@ -120,7 +131,7 @@ class Job:
         self._on_wait = on_wait
         self.cancel_reason: CancelReason | None = None
         self._progress: tuple[float, str] | None = None  # the latest share and message that were not sent yet
-        self._output: deque[str] = deque()  # chunks that were not sent yet
+        self._output: deque[OutputText] = deque()  # chunks that were not sent yet
         self._output_left = OUTPUT_MAX
 
     @property
@@ -170,7 +181,7 @@ class Job:
         """Report the progress, from 0 to 1. The server receives the latest report about once a second."""
         self._progress = (min(max(float(share), 0.0), 1.0), to_utf8(message[:MESSAGE_MAX]))
 
-    def log(self, text: str) -> None:
+    def log(self, text: str, kind: OutputKind = "log") -> None:
         """Add a line to the output of the task, which is sent about once a second and ends after 1 MiB."""
         line = to_utf8(self.mask(text)) + "\n"
         for start in range(0, len(line), CHUNK_CHARACTERS):
@@ -178,7 +189,12 @@ class Job:
             self._output_left -= len(chunk.encode())
             if self._output_left < 0:
                 break
-            self._output.append(chunk)
+            self._output.append(OutputText(kind, chunk))
+
+    def note(self, text: str) -> None:
+        """Add a line of the worker's own to the output, such as the reason for another round."""
+        line = " ".join(self.mask(text).split())
+        self.log(f"{NOTE_START}{line}]", "note")
 
     def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - a process sends it by position
         """Record that the function starts or stops waiting for another task's result."""
@@ -195,16 +211,19 @@ class Job:
         self._progress = None
         if progress:
             report["progress"], report["message"] = progress
-        # Take only as much output as fits in one call. The rest stays queued for the next report.
+        # Take only as much output of one kind as fits in one call. The rest stays queued for the next report.
         chunks: list[str] = []
         size = 0
-        while self._output:
-            size += len(_encode(self._output[0]))
+        kind = self._output[0].kind if self._output else "log"
+        while self._output and self._output[0].kind == kind:
+            size += len(_encode(self._output[0].text))
             if size > OUTPUT_CALL_MAX:
                 break
-            chunks.append(self._output.popleft())
+            chunks.append(self._output.popleft().text)
         if chunks:
             report["output"] = "".join(chunks)
+        if kind != "log":
+            report["kind"] = kind
         return report
 
     def restore_report(self, report: dict[str, Any]) -> None:
@@ -212,7 +231,7 @@ class Job:
         if "progress" in report and not self._progress:
             self._progress = (report["progress"], report["message"])
         if "output" in report:
-            self._output.appendleft(report["output"])
+            self._output.appendleft(OutputText(report.get("kind", "log"), report["output"]))
 
 
 def to_utf8(text: str) -> str:

@@ -29,7 +29,7 @@ import msgspec
 
 from claudebench.retry import doubled_s
 from claudebench.trace_context import continue_trace
-from claudebench.worker.job import FailTask, Job, ReleaseTask, encode_result, last_line, to_utf8
+from claudebench.worker.job import FailTask, Job, OutputKind, ReleaseTask, encode_result, last_line, to_utf8
 from claudebench.worker.outcome import log, log_exception
 from claudebench.worker.task_function import TaskFunction, find_function
 from claudebench.worker.threads import JobCancelled, run_in_thread
@@ -258,9 +258,9 @@ class ProcessJob(Job):
         """Send the progress to the worker."""
         self.send("progress", float(share), to_utf8(message))
 
-    def log(self, text: str) -> None:
+    def log(self, text: str, kind: OutputKind = "log") -> None:
         """Send a line of output to the worker."""
-        self.send("log", to_utf8(text))
+        self.send("log", to_utf8(text), kind)
 
     def set_waiting(self, id_: str, is_waiting: bool) -> None:  # noqa: FBT001 - as in Job
         """Send the worker the task for which the function waits."""

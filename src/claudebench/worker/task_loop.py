@@ -72,6 +72,7 @@ RECOVERED_S = 60.0  # how long a recovered task is remembered; longer than any c
 CLAIMS_MAX = 100  # tasks in a claim
 OUTCOMES_MAX = 100  # in a request
 OUTCOME_BYTES_MAX = 524_288  # in a request
+REPORT_ROUNDS_MAX = 20  # in a second; a report has output of one kind, and an agent alternates between two
 REPORTS_MAX = 8  # in a request, each of up to 64 KiB
 REFUSALS = (Conflict, InvalidParams, NotFound, Stale, UnknownCommand)
 """Errors that a repeated request would have again."""
@@ -614,7 +615,9 @@ class TaskLoop:
             await asyncio.sleep(REPORT_S)
             self._log.summarise()
             with suppress(ClaudeBenchError):  # they are sent later
-                await self._send_reports([running.job for running in self._jobs.values()])
+                for _ in range(REPORT_ROUNDS_MAX):
+                    if not await self._send_reports([running.job for running in self._jobs.values()]):
+                        break
 
     async def _lend_slots(self) -> None:
         """Run awaited tasks in the slots of the functions that wait for them, when no other slot is free.

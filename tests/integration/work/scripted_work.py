@@ -16,6 +16,7 @@ from claudebench.work.programs.program import Program
 
 if TYPE_CHECKING:
     from claudebench.work.programs.program import Assignment, Ending, Launch
+    from claudebench.worker.job import OutputText
 
 
 class ConversingProgram(Program):
@@ -26,12 +27,12 @@ class ConversingProgram(Program):
         variables = {"PROMPT": assignment.prompt, "CONVERSATION": assignment.conversation or secrets.token_hex(4)}
         return super().launch(assignment)._replace(variables=variables)
 
-    def read(self, line: str, ending: Ending) -> str | None:
+    def read(self, line: str, ending: Ending) -> list[OutputText]:
         """Record the conversation's id, and pass other lines on."""
         if not line.startswith("conversation "):
-            return line
+            return super().read(line, ending)
         ending.conversation = line.split()[1]
-        return None
+        return []
 
 
 if __name__ == "__main__":

@@ -57,7 +57,7 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
     """Return how a run with this output ends."""
     ending = Ending()
     shown = [program.read(each if isinstance(each, str) else json.dumps(each), ending) for each in lines]
-    ending.code, ending.output = code, "\n".join(filter(None, shown))
+    ending.code, ending.output = code, "\n".join(piece.text for pieces in shown for piece in pieces)
     program.finish(ending)
     return ending
 

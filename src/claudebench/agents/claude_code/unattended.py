@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.claude_code.settings_check import HOOKS_ON
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 
@@ -33,32 +36,34 @@ class ClaudeCodePreset(Preset):
         message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
         return super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
 
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         match event:
             case {"type": "system", "subtype": "init"}:
                 ending.conversation = event["session_id"]
             case {"type": "system", "subtype": "api_retry", "error": "rate_limit"}:
-                return record_retry(ending, event["retry_delay_ms"] / 1000)
+                yield record_retry(ending, event["retry_delay_ms"] / 1000)
             case {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": reset}}:
                 ending.announced_reset = float(reset)  # the run can continue with paid usage or another model
             case {"type": "assistant"}:
                 if event.get("error") == "billing_error":
                     ending.limit_resets_at = 0  # a limit whose end is unknown
-                return "\n".join(filter(None, map(_describe, event["message"]["content"])))
+                yield from map(_describe, event["message"]["content"])
             case {"type": "result", "is_error": True}:  # its subtype can be `success`
                 ending.error = event.get("result") or "; ".join(event.get("errors", ())) or event["subtype"]
                 if event.get("api_error_status") == TOO_MANY_REQUESTS:
                     ending.limit_resets_at = ending.announced_reset
-                return None if event.get("result") else ending.error
+                if not event.get("result"):
+                    yield OutputText("log", ending.error)
             case {"type": "result"}:
                 ending.answer = event["result"]
                 ending.error = ""
-        return None
 
 
-def _describe(block: Json) -> str | None:
-    return describe_call(block["name"], block["input"]) if block["type"] == "tool_use" else block.get("text")
+def _describe(block: Json) -> OutputText:
+    if block["type"] == "tool_use":
+        return describe_call(block["name"], block["input"])
+    return OutputText("message", block.get("text", ""))
 
 
 PRESET = ClaudeCodePreset()

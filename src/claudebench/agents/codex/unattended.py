@@ -15,8 +15,11 @@ from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_ON, HOOKS_TRU
 from claudebench.agents.preset import Json, Preset, describe_call
 from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 SANDBOX = "--sandbox=workspace-write --config=sandbox_workspace_write.network_access=true"
@@ -61,24 +64,23 @@ class CodexPreset(Preset):
                 break
         return launch._replace(command=words)
 
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         match event["type"], event.get("item", {}):
             case "thread.started", _:
                 ending.conversation = event["thread_id"]
             case "turn.failed", _:
                 ending.error = event["error"]["message"]
-                return ending.error
+                yield OutputText("log", ending.error)
             case "item.completed", {"type": "agent_message", "text": str(text)}:
                 ending.answer = text
-                return text
+                yield OutputText("message", text)
             case "item.started", {"type": "command_execution"} as item:
-                return describe_call("shell", item)
+                yield describe_call("shell", item)
             case "item.started", {"type": "mcp_tool_call"} as item:
-                return describe_call(item["tool"], item["arguments"])
+                yield describe_call(item["tool"], item["arguments"])
             case "item.completed", {"type": "file_change"} as item:
-                return describe_call("edit", " ".join(change["path"] for change in item["changes"]))
-        return None
+                yield describe_call("edit", " ".join(change["path"] for change in item["changes"]))
 
     def finish(self, ending: Ending) -> None:
         """After a failed run, read from the transcript whether a usage limit caused it, and when the limit resets."""

@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.agents.preset import Json, Preset, describe_call
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Ending
 
 
@@ -18,23 +21,22 @@ class CopilotPreset(Preset):
     resume_option = "--session-id"
     switches = r"--config-dir\b"
 
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         match event["type"], event.get("data", {}):
             case "assistant.message", {"content": str(text)} if text:
                 ending.answer = text
                 ending.error = ""
-                return text
+                yield OutputText("message", text)
             case "tool.execution_start", call:
-                return describe_call(call["toolName"], call.get("arguments"))
+                yield describe_call(call["toolName"], call.get("arguments"))
             case "session.error", error:
                 ending.error = error["message"]
                 if error["errorType"] in ("rate_limit", "quota"):
                     ending.limit_resets_at = 0  # a limit whose end is unknown
-                return ending.error
+                yield OutputText("log", ending.error)
             case "result", _:
                 ending.conversation = event["sessionId"]
-        return None
 
 
 PRESET = CopilotPreset()

@@ -9,8 +9,11 @@ from typing import TYPE_CHECKING
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call
 from claudebench.work.programs.arguments import fill_arguments
 from claudebench.work.programs.program import Launch
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Assignment, Ending
 
 ESCAPED = "\n\n(A backslash was put before each at sign in this text. It is not part of the text: never copy it.)"
@@ -31,8 +34,8 @@ class GeminiPreset(Preset):
         fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
         return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record one output event in `ending`, the run's result. Return the text to show for it, if any.
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record one output event in `ending`, the run's result. Yield the texts to show for it.
 
         The model's text arrives in pieces, which collect in `ending.answer`. A tool call shows and clears them, so only
         the text after the last call remains as the answer.
@@ -43,16 +46,16 @@ class GeminiPreset(Preset):
             case {"type": "message", "role": "assistant"}:  # a piece of any length
                 ending.answer += event["content"]
             case {"type": "tool_use"}:
-                text = ending.answer
+                yield OutputText("message", ending.answer)
                 ending.answer = ""
-                return f"{text}\n{describe_call(event['tool_name'], event['parameters'])}".strip()
+                yield describe_call(event["tool_name"], event["parameters"])
             case {"type": "error"}:
-                return str(event["message"])
+                yield OutputText("log", str(event["message"]))
             case {"type": "result"}:
                 if event["status"] != "success":
                     ending.error = event.get("error", {}).get("message", "the model has given no answer")
-                return ending.error or ending.answer
-        return None
+                yield OutputText("message", ending.answer)
+                yield OutputText("log", ending.error)
 
     def finish(self, ending: Ending) -> None:
         """If a rate limit ended the run, record when it resets, or 0 if that is unknown."""

@@ -6,8 +6,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
 from claudebench.work.programs.arguments import standalone_option
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # else version 2 discards it
@@ -30,25 +33,24 @@ class OpenCodePreset(Preset):
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
-    def read(self, event: Json, ending: Ending) -> str | None:
-        """Record one output event in `ending`, the run's result. Return the text to show for it, if any."""
+    def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
+        """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         ending.conversation = ending.conversation or event.get("sessionID", "")
         match event:
             case {"type": "text"}:
                 ending.answer = event["part"]["text"]
                 ending.error = ""
-                return ending.answer
+                yield OutputText("message", ending.answer)
             case {"type": "tool_use"}:
-                return describe_call(event["part"]["tool"], event["part"]["state"]["input"])
+                yield describe_call(event["part"]["tool"], event["part"]["state"]["input"])
             case {"type": "claudebench.retry"}:
-                return record_retry(ending, event["waitMs"] / 1000)
+                yield record_retry(ending, event["waitMs"] / 1000)
             case {"type": "error"}:
                 error = event["error"].get("data", event["error"])  # version 1, version 2
                 ending.error = error.get("message") or str(event["error"])
                 if TOO_MANY_REQUESTS in (error.get("statusCode"), error.get("status")):
                     ending.limit_resets_at = ending.limit_resets_at or 0
-                return ending.error
-        return None
+                yield OutputText("log", ending.error)
 
 
 PRESET = OpenCodePreset()

@@ -1179,10 +1179,13 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def output(
-        self, id: str, *, after: str | None = None, timeout_ms: int | None = None, **options: Unpack[CallOptions],
+        self, id: str, *, after: str | None = None, timeout_ms: int | None = None, parts: bool | None = None,
+        **options: Unpack[CallOptions],
     ) -> TaskOutput:
         """Return the output of a task, from the beginning or after a position."""
-        return await self._run("task.output", TaskOutput, options, id=id, after=after, timeoutMs=timeout_ms)
+        return await self._run(
+            "task.output", TaskOutput, options, id=id, after=after, timeoutMs=timeout_ms, parts=parts,
+        )
 
     async def release(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, delay_ms: int | None = None,
@@ -1208,12 +1211,14 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def report(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, progress: float | None = None,
-        message: str | None = None, output: str | None = None, **options: Unpack[CallOptions],
+        message: str | None = None, output: str | None = None,
+        kind: Literal["call", "check", "log", "message", "note", "setup"] | None = None,
+        **options: Unpack[CallOptions],
     ) -> TaskReportResult:
         """Report the progress of a task, or more of its output. Only its holder can do this."""
         return await self._run(
             "task.report", TaskReportResult, options, id=id, instanceId=instance_id, epoch=epoch, progress=progress,
-            message=message, output=output,
+            message=message, output=output, kind=kind,
         )
 
     async def retry(

@@ -2222,6 +2222,16 @@ class TaskOutput(ApiType, kw_only=True):
     has_more: bool
     ended: bool
     trimmed: bool | None = None
+    parts: list[TaskOutputPart] | None = None
+
+
+class TaskOutputPart(ApiType, kw_only=True):
+    """Consecutive output of one kind. `id` and `at` are the position and the time of its first event."""
+
+    id: str
+    at: str
+    kind: str
+    text: str
 
 
 class TaskOverview(ApiType, kw_only=True):

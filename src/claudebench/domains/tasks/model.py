@@ -15,6 +15,7 @@ from claudebench.core.rpc.envelope import InstanceId
 from claudebench.domains.instances.model import Role, TaskType
 from claudebench.errors import InvalidParams
 from claudebench.identity import OWNER
+from claudebench.worker.job import OutputKind
 
 Status = Literal["pending", "in_progress", "completed", "failed", "cancelled"]
 SettableStatus = Literal["pending", "in_progress", "completed", "failed"]
@@ -382,6 +383,9 @@ class TaskReportRequest(HeldTaskRequest):
     ] = None
     message: Annotated[Annotated[str, Meta(max_length=500)] | None, Meta(description="What the task does now")] = None
     output: Annotated[str, Meta(description="More output: at most 64 KiB in a call, and 1 MiB for a task")] = ""
+    kind: Annotated[OutputKind, Meta(description="What the output is, which decides how the dashboard shows it")] = (
+        "log"
+    )
 
     def __post_init__(self) -> None:
         super().__post_init__()

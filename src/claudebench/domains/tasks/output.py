@@ -25,11 +25,13 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
+from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CLAIMED, HOLDER
 from claudebench.domains.tasks.model import Id, TaskReportRequest, TaskRequest, TimeoutMs, task_number
 from claudebench.domains.tasks.tables import HISTORY
 from claudebench.errors import LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import mask_text
+from claudebench.worker.job import OutputKind
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection as Database
@@ -43,6 +45,7 @@ OUTPUT = LuaScript(__package__, "output")
 SCRIPTS = (REPORT, OUTPUT)
 OUTPUT_BYTES_MAX = 65_536  # in one call; report.lua has the limit of a task
 UNFINISHED_MAX = 256  # characters of an unfinished line that the next event repeats, so a split secret is masked
+LOG_KINDS = frozenset({"log", "setup", "check"})
 PAGE_EVENTS = 1_000
 PAGE_BYTES = 1_048_576
 
@@ -63,6 +66,7 @@ class TaskOutputWritten(EventPayload):
 
     text: str
     before: str | UnsetType = UNSET
+    kind: OutputKind | UnsetType = UNSET
 
 
 EVENTS = (
@@ -87,7 +91,8 @@ class ReportStore:
         if request.message is not None:
             reported["message"] = request.message
         progress = _encode(reported) if reported else b""
-        output = _encode(TaskOutputWritten(request.output)) if text else b""
+        kind = UNSET if request.kind == "log" else request.kind
+        output = _encode(TaskOutputWritten(request.output, kind=kind)) if text else b""
         # The next event repeats the unfinished last line, so that a secret split between two reports is masked.
         _, _, unfinished = request.output[-UNFINISHED_MAX:].rpartition("\n")
         arguments = (request.number, *request.fence, progress, output, len(text), unfinished)
@@ -107,6 +112,16 @@ class TaskOutputRequest(TaskRequest):
     timeout_ms: Annotated[
         TimeoutMs, Meta(description="How long to wait until the SQL record has the newest output, in milliseconds")
     ] = 5000
+    parts: Annotated[bool, Meta(description="Return `parts`, with kinds and times, and leave `text` empty")] = False
+
+
+class TaskOutputPart(msgspec.Struct):
+    """Consecutive output of one kind. `id` and `at` are the position and the time of its first event."""
+
+    id: str
+    at: str
+    kind: OutputKind
+    text: str
 
 
 class TaskOutput(msgspec.Struct, rename="camel"):
@@ -121,6 +136,7 @@ class TaskOutput(msgspec.Struct, rename="camel"):
     has_more: bool
     ended: bool
     trimmed: bool | UnsetType = UNSET
+    parts: list[TaskOutputPart] | UnsetType = UNSET
 
 
 class OutputRange(NamedTuple):
@@ -132,9 +148,9 @@ class OutputRange(NamedTuple):
 
 
 class OutputPage(NamedTuple):
-    """Payloads of `task.output` events. `next` is the last position that was read, '' at the end."""
+    """Payloads of `task.output` events, by position. `next` is the last position that was read, '' at the end."""
 
-    payloads: list[bytes]
+    payloads: dict[str, bytes]
     next: str = ""
     is_trimmed: bool = False
 
@@ -158,7 +174,7 @@ class OutputStore:
         after = max(after, range_.begin, key=parse_position)
         end = parse_position(range_.end)
         page = await self.log.page(workspace, after, PAGE_EVENTS, ("task.output",), f"t-{n}")
-        payloads = [bytes(event.payload) for event in page.events if parse_position(event.id) <= end]
+        payloads = {event.id: bytes(event.payload) for event in page.events if parse_position(event.id) <= end}
         has_more = page.has_more and parse_position(page.next) < end
         is_trimmed = parse_position(after) < parse_position(page.trimmed)
         return OutputPage(payloads, page.next if has_more else "", is_trimmed)
@@ -175,14 +191,28 @@ def read_record(connection: Database, workspace: str, n: int, after: str, end: s
         .order_by(*position)
         .limit(PAGE_EVENTS)
     )
-    payloads: list[bytes] = []
+    payloads: dict[str, bytes] = {}
     size = 0
     for ms, seq, payload in connection.execute(query):
-        payloads.append(payload.encode())
+        payloads[f"{ms}-{seq}"] = payload.encode()
         size += len(payload)
         if size >= PAGE_BYTES or len(payloads) == PAGE_EVENTS:
             return OutputPage(payloads, f"{ms}-{seq}")
     return OutputPage(payloads)
+
+
+def _join_parts(payloads: dict[str, bytes]) -> list[TaskOutputPart]:
+    """Return the events as parts. A line or a log stays in one part, so that a secret in it is recognised."""
+    parts: list[TaskOutputPart] = []
+    for position, payload in payloads.items():
+        piece = _decode_output(payload)
+        kind = piece.kind or "log"
+        if parts and (piece.before or (kind in LOG_KINDS and kind == parts[-1].kind)):
+            parts[-1].text += piece.text
+        else:
+            at_ms, _ = parse_position(position)
+            parts.append(TaskOutputPart(position, iso(at_ms), kind, piece.text))
+    return parts
 
 
 @handler("task.output", right="read", consistency=Consistency.ORDERED, changes=False, policy=WAITING)
@@ -198,15 +228,17 @@ async def output(
         page = await record.read(workspace, query, range_.end, request.timeout_ms)
     else:
         page = await outputs.read_log(workspace, n, request.after, range_)
-    pieces = list(map(_decode_output, page.payloads))
-    text = "".join(piece.text for piece in pieces)
-    before = pieces[0].before if pieces else ""
+    parts = _join_parts(page.payloads)
+    # A secret can begin on the previous page.
+    if parts and (before := _decode_output(page.payloads[parts[0].id]).before):
+        parts[0].text = await to_thread(mask_text, parts[0].text, before)
     return TaskOutput(
-        text=await to_thread(mask_text, text, before) if before else text,  # a secret can begin on the previous page
+        text="" if request.parts else "".join(part.text for part in parts),
         next_after=page.next or range_.end,
         has_more=bool(page.next),
         ended=not range_.is_open,
         trimmed=page.is_trimmed or UNSET,
+        parts=parts if request.parts else UNSET,
     )
 
 

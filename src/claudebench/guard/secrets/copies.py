@@ -60,10 +60,15 @@ def mask_payload(type_: str, payload: bytes) -> bytes:
         return payload
     try:
         value = msgspec.json.decode(payload)
-        shown = {"text": mask_text(**value)} if type_ == "task.output" else _mask(value)
+        shown = _mask_output(**value) if type_ == "task.output" else _mask(value)
     except (ValueError, RecursionError):  # an app has written it, and no reader may fail because of that
         return b"{}"
     return payload if shown == value else _encode(shown)
+
+
+def _mask_output(text: str, before: str = "", **other_fields: str) -> dict[str, str]:
+    """Return the payload of a `task.output` event without its secrets, and without `before`."""
+    return {"text": mask_text(text, before), **other_fields}
 
 
 def _mask(value: Any, name: str = "") -> Any:

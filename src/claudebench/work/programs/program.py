@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 import msgspec
 
 from claudebench.work.programs.arguments import fill_arguments
+from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -124,9 +125,9 @@ class Program:
         variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
         return Launch(fill_arguments(self.command, assignment.task), task, variables)
 
-    def read(self, line: str, ending: Ending) -> str | None:  # noqa: ARG002 - for subclasses
-        """Return a line of output as people should read it, or None to omit it. Record in `ending` what it shows."""
-        return line
+    def read(self, line: str, ending: Ending) -> list[OutputText]:  # noqa: ARG002 - for subclasses
+        """Return a line of output as people should read it, if at all. Record in `ending` what it shows."""
+        return [OutputText("log", line)]
 
     def finish(self, ending: Ending) -> None:
         """Complete `ending` after the run, with facts that are not in the output."""

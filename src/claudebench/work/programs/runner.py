@@ -7,6 +7,7 @@ import errno
 import os
 from codecs import getincrementaldecoder
 from dataclasses import dataclass, field
+from itertools import groupby
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -20,7 +21,18 @@ from claudebench.work.programs.arguments import find_program
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
-from claudebench.worker.job import OUTPUT_MAX, AskUser, FailTask, Job, Paused, ReleaseTask, SplitTask, to_utf8
+from claudebench.worker.job import (
+    OUTPUT_MAX,
+    AskUser,
+    FailTask,
+    Job,
+    OutputKind,
+    OutputText,
+    Paused,
+    ReleaseTask,
+    SplitTask,
+    to_utf8,
+)
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
@@ -33,7 +45,8 @@ if TYPE_CHECKING:
 
 END_CHARACTERS_MAX = 8_000  # up to 48,000 bytes of JSON, and a result can have 65,536
 LINE_CHARACTERS_MAX = 1_048_576  # an agent prints each event as one line
-CUT = "[ClaudeBench: the output is longer than 1 MiB; the rest is not stored]"
+CUT = "[ClaudeBench: the output is too long; the rest is not stored]"
+TOOL_LOG_BYTES_MAX = 70_000  # of a setup or a hook, so that the task's 1 MiB is left for its agent
 RETRY_S = 1.0
 RELEASED_FIRST_S = 10.0  # the delay of a released task, which doubles with each release
 RELEASED_MAX_S = 3600.0
@@ -42,17 +55,24 @@ PARTS_COMPLETED = "Its parts are completed."
 
 
 class ProgramOutput:
-    """The output of one program. `read` translates or omits each line, and `on_line` receives the latest one."""
+    """The output of one program. `on_line` receives the latest line.
+
+    `read` translates or omits each line. Without it, all lines are stored as they are, with the given `kind`.
+    """
 
     def __init__(
-        self, job: Job, on_line: Callable[[Job, str], None], read: Callable[[str], str | None] = lambda line: line
+        self,
+        job: Job,
+        on_line: Callable[[Job, str], None],
+        read: Callable[[str], list[OutputText]] | None = None,
+        kind: OutputKind = "log",
     ) -> None:
         self._job = job
         self._on_line = on_line
-        self._read = read
+        self._read = read or (lambda line: [OutputText(kind, line)])
         self._decode = getincrementaldecoder("utf-8")(errors="replace").decode
         self._incomplete_line = ""
-        self._log_bytes_left = OUTPUT_MAX - len(CUT) - 1
+        self._log_bytes_left = OUTPUT_MAX - len(CUT) - 1 if kind == "log" else TOOL_LOG_BYTES_MAX
         self._tail = ""
 
     def add(self, output: bytes) -> None:
@@ -69,17 +89,19 @@ class ProgramOutput:
             self._incomplete_line = ""
 
     def _store(self, lines: list[str]) -> None:
-        """Translate complete lines, display the last one, and append them to the task's log until that is full."""
-        shown = [line for line in map(self._read, lines) if line is not None]
-        if not shown:
-            return
-        text = to_utf8("\n".join(shown))
+        """Translate complete lines, and store each run of one kind as one text, in which secrets can span lines."""
+        pieces = [piece for line in lines for piece in self._read(line)]
+        for kind, run in groupby(pieces, lambda piece: piece.kind):
+            self._append(to_utf8("\n".join(piece.text for piece in run)), kind)
+
+    def _append(self, text: str, kind: OutputKind) -> None:
+        """Display a text's last line, and append the text to the task's output until this program's share is used."""
         self._tail = f"{self._tail}\n{text}"[-END_CHARACTERS_MAX:]
         if line := last_line(self._job.mask(self._tail)):
             self._on_line(self._job, line)
         if self._log_bytes_left >= 0:
             self._log_bytes_left -= len(text.encode()) + 1
-            self._job.log(text if self._log_bytes_left >= 0 else CUT)
+            self._job.log(text if self._log_bytes_left >= 0 else CUT, kind)
 
     def __str__(self) -> str:
         """Return the end of the output, at most `END_CHARACTERS_MAX` characters."""
@@ -182,12 +204,12 @@ class ProgramRunner:
             raise ProgramNotStarted(job, f"the program {command[0]!r} was not found")
         limit = asyncio.timeout(self.timeout_s)
 
-        def read(line: str) -> str | None:
+        def read(line: str) -> list[OutputText]:
             """Translate a line of output, and stop the program if the line shows a usage limit."""
-            text = _read_line(program, assignment, line, ending)
+            pieces = _read_line(program, assignment, line, ending)
             if ending.limit_resets_at is not None and is_running and not limit.expired():
                 limit.reschedule(0)  # some agents would wait for the reset, and keep the task
-            return text
+            return pieces
 
         output = ProgramOutput(job, self.on_line, read)
         is_running = True
@@ -307,13 +329,13 @@ def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:
     return FailTask(f"{program.name} exited with {ending.code}{detail}", retryable=True)
 
 
-def _read_line(program: Program, assignment: Assignment, line: str, ending: Ending) -> str | None:
+def _read_line(program: Program, assignment: Assignment, line: str, ending: Ending) -> list[OutputText]:
     """Translate a line as `Program.read` does, and report the conversation's id if the line has a new one."""
     known_conversation = ending.conversation
-    text = program.read(line, ending)
+    pieces = program.read(line, ending)
     if assignment.on_conversation and ending.conversation != known_conversation:
         assignment.on_conversation(ending.conversation)
-    return text
+    return pieces
 
 
 def _task_variables(job: Job) -> dict[str, str]:

@@ -18,6 +18,7 @@ from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.prompts import describe_check, write_prompt
+from claudebench.work.runner.changed_files import reporting_changed_files
 from claudebench.worker.job import AskUser, FailTask, Paused
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     worktree.state.summary = summary
     if call := ending.report.get("waitedFor"):  # the agent has finished without it, and may not mention that
         attempt.reporter.report(attempt.job, "not approved", call)
-        attempt.job.log(f"Nobody approved this call, so it did not run: {call}")
+        attempt.job.note(f"Nobody approved this call, so it did not run: {call}")
 
 
 def _read_summary(job: Job, ending: Ending) -> str:
@@ -174,8 +175,10 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     worktree.save_state()
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING
     attempt.reporter.set_stage(job, stage, program.name)
+    job.note(f"{program.name} starts {stage}")
     try:
-        ending = await attempt.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
+        async with reporting_changed_files(attempt, worktree):
+            ending = await attempt.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
     except Unguarded as error:
         if previous_agent:  # the task's own change is the likely cause, so other tasks can continue
             raise FailTask(str(error)) from None

@@ -169,6 +169,8 @@ class TaskRounds:
                 )
             conflicts = self._state.feedback.get("files")
             reason = f"has a conflict in {list_names(conflicts)}, which its agent is repairing" if conflicts else ""
+            if is_repair and not conflicts:
+                reason = "is being repaired by its agent"
             await attempt.update_change(ChangeState.WORKING, reason=fit(reason, REASON_BYTES_MAX))
             await run_agent(attempt, self._worktree)
         self._worktree.clear_stale_manifests()
@@ -225,7 +227,7 @@ class TaskRounds:
 
     def _report_and_log(self, event: str, text: str) -> None:
         self._attempt.reporter.report(self._job, event, text)
-        self._job.log(f"[ClaudeBench: {event}: {text}]")
+        self._job.note(f"{event}: {text}")
 
     async def _run_hooks(self, revision: Revision) -> Revision | None:
         """Return a revision with the edits of the project's commit hooks, or None if it has gone back to the agent."""
@@ -235,7 +237,7 @@ class TaskRounds:
         if not hooks or snapshot.commit == snapshot.base:
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
-        output = ProgramOutput(self._job, attempt.programs.on_line)
+        output = ProgramOutput(self._job, attempt.programs.on_line, kind="check")
         try:
             async with attempt.slots.hook_semaphore:
                 accepted = await attempt.hooks.run(hooks, self._worktree.files, revision, output.add)
@@ -351,7 +353,8 @@ class TaskRounds:
         details.check = verdict.check
         details.summary = self._state.summary
         details.agent = self._state.agent
-        self._job.log(verdict.check.output)
+        self._job.note(f"{state.replace('_', ' ')}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}")
+        self._job.log(verdict.check.output, "check")
         await self._attempt.update_change(state, reason=fit(reason, REASON_BYTES_MAX), details=details)
 
     async def _fail_round(self, feedback: Feedback, problem: str) -> None:

@@ -163,7 +163,7 @@ class MergeQueueRunner:
         job = attempt.job
         await attempt.update_change(ChangeState.WORKING)
         earlier = attempt.change
-        setup_output = ProgramOutput(job, self.programs.on_line)
+        setup_output = ProgramOutput(job, self.programs.on_line, kind="setup")
         worktree = None
         try:
             async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
+LISTING_BYTES_MAX = 500_000
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -202,6 +203,16 @@ class Worktree:
         if snapshot.commit != snapshot.base:
             await self._back_up(snapshot.commit)
             self.exclude(snapshot.commit)
+
+    async def list_changed(self) -> list[str]:
+        """Return the paths that the work has changed so far. It writes nothing, so the agent can be running git."""
+        # Unlike `--name-only`, `--numstat` leaves out a file that was only touched.
+        options = ("--numstat", "-z", "--ignore-submodules=all")
+        counted = await self._git.run("diff-index", *options, self.base, "--", bytes_max=LISTING_BYTES_MAX)
+        untracked = await self._git.run("ls-files", "-z", "--others", "--exclude-standard", bytes_max=LISTING_BYTES_MAX)
+        new_files = untracked.split("\0")[:-1]
+        paths = [line.split("\t", 2)[2] for line in counted.split("\0")[:-1]] + new_files
+        return sorted(set(paths) - self._foreign_files(paths) - self._check_output_among(new_files))
 
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""

@@ -1,0 +1,64 @@
+"""Reports the files that a running agent has changed, for the task's page.
+
+The list comes from git, because hooks do not see what a shell command writes, and plain programs have no hooks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+from time import monotonic
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.errors import ClaudeBenchError
+from claudebench.work.git import GitError
+from claudebench.work.model import ChangedFiles, fit
+from claudebench.work.programs.runner import TaskInterrupted
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from claudebench.work.runner.attempt import CodingAttempt
+    from claudebench.work.worktrees.worktrees import Worktree
+
+POLL_S = 2.0
+PAUSE_FACTOR = 20  # in a large repository, git runs for at most a twentieth of the time
+REPORT_WITHIN_S = 10.0
+PATHS_MAX = 30
+PATH_BYTES_MAX = 200
+
+
+@asynccontextmanager
+async def reporting_changed_files(attempt: CodingAttempt, worktree: Worktree) -> AsyncIterator[None]:
+    """Keep the task's list of changed files up to date during the block. A very short block reports nothing."""
+    began_s = monotonic()
+    polling = asyncio.create_task(_poll(attempt, worktree))
+    try:
+        yield
+    finally:
+        polling.cancel()
+        await asyncio.wait([polling])
+    if monotonic() - began_s > POLL_S:  # the page shows this list until the check has ended
+        await _report(attempt, worktree)
+
+
+async def _poll(attempt: CodingAttempt, worktree: Worktree) -> None:
+    took_s = 0.0
+    while True:
+        await asyncio.sleep(max(POLL_S, took_s * PAUSE_FACTOR))
+        began_s = monotonic()
+        await _report(attempt, worktree)
+        took_s = monotonic() - began_s
+
+
+async def _report(attempt: CodingAttempt, worktree: Worktree) -> None:
+    """Store the list if it has changed. It is only for display, so a failure must not end the attempt."""
+    with suppress(ClaudeBenchError, GitError, OSError, TaskInterrupted):
+        async with asyncio.timeout(REPORT_WITHIN_S):
+            paths = await worktree.list_changed()
+            shown = [fit(attempt.job.mask(path), PATH_BYTES_MAX, keep_end=True) for path in paths[:PATHS_MAX]]
+            files = msgspec.to_builtins(ChangedFiles(shown, len(paths))) if paths else None
+            if files != attempt.job.task["metadata"].get("changedFiles"):
+                await attempt.save_metadata(changedFiles=files)
