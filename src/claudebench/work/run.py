@@ -22,6 +22,7 @@ from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.review.executor import executing_decisions
 from claudebench.work.review.items import GROUPS
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
@@ -255,7 +256,12 @@ async def _start_merge_queue(
         with hold_project_folder(queue.refs.state_dir, queue.project.directory):
             await _run_first_check(runner, repair, loop, plan, reporter)
             await runner.hooks.announce_start(worktrees.check_path)
-            async with runner.lander.running(), trimming_idle_worktrees(worktrees, client):
+            async with (
+                runner.lander.running(),
+                trimming_idle_worktrees(worktrees, client),
+                executing_decisions(queue, reporter.announce) as executor,
+            ):
+                await executor.wait_until_idle()  # a waiting merge can evict changes, whose tasks belong to this run
                 yield loop
     finally:
         # After a second stop signal, attempts are still closing their worktrees. They must not be left to

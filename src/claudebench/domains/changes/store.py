@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -171,7 +172,8 @@ class ChangeStore:
         return Change(position.decode(), model.ChangeConfirmResult([change_id.decode() for change_id in refused]))
 
     async def record(self, origin: Origin, request: model.ChangeRecordRequest) -> Change[model.ChangeRecordResult]:
-        outcomes = [_pack_outcome(outcome) for outcome in request.outcomes]
+        # A digest parses the diff, which can take a second.
+        outcomes = await asyncio.to_thread(lambda: [_pack_outcome(outcome) for outcome in request.outcomes])
         arguments = (request.series, request.term, _pack(outcomes), _pack(request.passed))
         position, ignored = await self.connection.change(RECORD, origin, *arguments)
         return Change(position.decode(), model.ChangeRecordResult([change_id.decode() for change_id in ignored]))

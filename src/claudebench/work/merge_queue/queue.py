@@ -12,6 +12,7 @@ fixed order, so that the next rebuild can continue after a kill at any step:
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -24,6 +25,7 @@ from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.commit_style import read_style
+from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
@@ -31,7 +33,7 @@ from claudebench.work.merge_queue.refs import LandingRefs, queue_up
 from claudebench.work.merge_queue.replay import Replayer, top_of
 from claudebench.work.merge_queue.screening import SeriesScreening
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
-from claudebench.work.model import DIFF_BYTES_MAX, LANDED, RoundState
+from claudebench.work.model import DIFF_BYTES_MAX, LANDED, CodeChange, RoundState
 from claudebench.work.screening.screener import ChangeScreener
 
 if TYPE_CHECKING:
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
-    from claudebench.work.model import CheckResult, CodeChange
+    from claudebench.work.model import CheckResult
     from claudebench.work.worktrees.worktrees import Worktrees
 
 OPTIONS = (
@@ -91,7 +93,7 @@ class MergeQueue:
         self.git = Git(worktrees.checkout.top, OPTIONS)
         self.refs = LandingRefs(self.git, worktrees.checkout.common_dir, self.project, reporter.announce)
         self.screener = ChangeScreener(worktrees.checkout, self.refs.target_ref)
-        self.records = ChangeRecords(call or client.call, self.refs.series, self.screener.mask)
+        self.records = ChangeRecords(call or client.call, self.refs.series, self.refs.local_series, self.screener.mask)
         self._screening = SeriesScreening(self.git, self.screener, self.records, self.project.remote)
         self.replayer = Replayer(self.git)
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
@@ -196,11 +198,13 @@ class MergeQueue:
     async def record_findings(self) -> SeriesView:
         """Record the landings and merges that the server has missed, and return the view. This needs the turn."""
         view = await self.read()
+        if view.series.pending_drops:
+            await self._finish_drops(view)
         if not view.findings:
             return view
         for finding in view.findings:
             if finding.state is ChangeState.LANDED:
-                finding.details = await self.describe(view.changes[finding.id])
+                finding.details = await self.describe_for_record(view.changes[finding.id])
                 finding.details.check = await self.checks.find_pass(view.tips.landed) or finding.details.check
         for change in view.unproven:
             if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
@@ -210,6 +214,30 @@ class MergeQueue:
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
         return await self.read()
+
+    async def _finish_drops(self, view: SeriesView) -> None:
+        """Save the changes dropped on the dashboard, and cancel their tasks unless the user had merged them."""
+        pending = view.series.pending_drops
+        merged = _list_merged(view)
+        local_target = await self.refs.read_local_target()
+        if local_target and await self.git.is_ahead(local_target, view.tips.target):  # it is not pushed yet
+            merged |= _list_merged(await self.read(target=local_target))
+        for removal in view.removals:
+            change = removal.change
+            if change.id in pending:
+                await self.refs.keep_locally(change.saved_branch, change.commits[-1].id)
+                self._reporter.announce(
+                    "drop", f"{change.name} is dropped · its work is saved on {change.saved_branch}"
+                )
+        for change_id in pending:
+            await self.records.finish_drop(change_id, is_merged=change_id in merged)
+
+    async def refresh_details(self, view: SeriesView, change_ids: Collection[str]) -> None:
+        """Replace the stored diffs of changes with what git shows. This needs the turn."""
+        for change in view.changes.values():
+            if change.id in change_ids:
+                stored = await self.records.read_details(change.id) or CodeChange()
+                await self.records.record([await self._describe_landing(change, stored.check, stored.agent)])
 
     async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
         """Move the landing branch to a series that has passed. `new` are its new revisions. This needs the turn.
@@ -247,7 +275,7 @@ class MergeQueue:
 
     async def _describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
         outcome = change.outcome(ChangeState.LANDED)
-        outcome.details = await self.describe(change)
+        outcome.details = await self.describe_for_record(change)
         outcome.details.check = check
         outcome.details.agent = agent
         return outcome
@@ -263,6 +291,12 @@ class MergeQueue:
         ranges = [(commit.parent, commit.id) for commit in change.commits]
         details = await describe_change(self.git, self.project, ranges, diff_bytes_max)
         details.summary = read_summary(change.commits[-1].message, change.record.title or change.commits[0].subject)
+        return details
+
+    async def describe_for_record(self, change: SeriesChange) -> CodeChange:
+        """Return `describe` with the digest of the patches, which also covers binary, masked and cut content."""
+        details, patches = await asyncio.gather(self.describe(change), patch_digests(self.git, change.commits))
+        details.patch_digest = hashlib.sha256(" ".join(patches.values()).encode()).hexdigest()
         return details
 
     async def _remove(self, removals: Sequence[ChangeRemoval], findings: Sequence[ChangeOutcome] = ()) -> None:
@@ -281,6 +315,15 @@ class MergeQueue:
         await self.records.record([*findings, *outcomes])
         for removal in unrecorded:
             self._reporter.announce(removal.state, _describe_removal(removal))
+
+
+def _list_merged(view: SeriesView) -> set[str]:
+    """Return the ids of the changes that the view's target has, or probably has, and the server thinks unmerged."""
+    states = {finding.id: finding.state for finding in view.findings}
+    states |= {removal.change.id: removal.state for removal in view.removals}
+    return {
+        change_id for change_id, state in states.items() if state in {ChangeState.MERGED, ChangeState.PROBABLY_MERGED}
+    }
 
 
 def _describe_removal(removal: ChangeRemoval) -> str:

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from claudebench.work.change import ChangeOutcome
+    from claudebench.work.model import CodeChange
 
 IDS_MAX = 1000  # in one call
 
@@ -29,6 +30,7 @@ class RevisionClaim(TypedDict):
     id: str
     revision: int
     epoch: NotRequired[int]
+    digest: NotRequired[str]  # the user's request to merge this digest must still stand
 
 
 class ChangeRecords:
@@ -37,8 +39,11 @@ class ChangeRecords:
     `confirm` and `record` raise `Stale` if another process has begun a rebuild since `begin_rebuild`.
     """
 
-    def __init__(self, call: ServerCall, series: str, mask: Callable[[ChangeOutcome], ChangeOutcome]) -> None:
+    def __init__(
+        self, call: ServerCall, series: str, clone: str, mask: Callable[[ChangeOutcome], ChangeOutcome]
+    ) -> None:
         self.series = series
+        self._clone = clone
         self._call = call
         self._mask = mask
         self._term = 0
@@ -62,7 +67,9 @@ class ChangeRecords:
 
     async def confirm(self, revisions: Sequence[RevisionClaim], base: str) -> list[str]:
         """Announce that a branch is about to move on top of `base`. Return the changes that it must not have."""
-        reply = await self._call("change.confirm", series=self.series, term=self._term, base=base, revisions=revisions)
+        reply = await self._call(
+            "change.confirm", series=self.series, term=self._term, clone=self._clone, base=base, revisions=revisions
+        )
         return list(reply["refused"])
 
     async def record(self, outcomes: Sequence[ChangeOutcome], passed: str = "") -> None:
@@ -78,6 +85,22 @@ class ChangeRecords:
             groups = groups or [[]]
         for group in groups:
             await self._call("change.record", outcomes=group, **params)
+
+    async def read_details(self, change_id: str) -> CodeChange | None:
+        """Return a change's stored details, without the diff."""
+        record = _by_id(await self._read_pages(ids=[change_id], details=True)).get(change_id)
+        return record.details if record else None
+
+    async def finish_merge(self, revisions: Sequence[RevisionClaim], problem: str = "") -> None:
+        """Record why the local target lacks revisions or, without a `problem`, that it has them and is not pushed."""
+        if revisions:
+            await self._call(
+                "change.finish_merge", series=self.series, clone=self._clone, revisions=revisions, problem=problem
+            )
+
+    async def finish_drop(self, change_id: str, *, is_merged: bool) -> None:
+        """Cancel the task of a pending drop, unless the target has its change."""
+        await self._call("change.finish_drop", series=self.series, term=self._term, id=change_id, isMerged=is_merged)
 
     async def _read_pages(self, **filters: Any) -> list[dict[str, Any]]:
         pages = [await self._call("change.list", **filters)]

@@ -127,6 +127,14 @@ class LandingRefs:
         """Return the tip of this clone's own target branch, or '' if it has none."""
         return await self._git.resolve(f"refs/heads/{self._target_branch}")
 
+    def read_target_times(self) -> list[int]:
+        """Return when the files of the target's refs were written. This shows a move without starting git."""
+        times = []
+        for name in (f"refs/heads/{self._target_branch}", self.target_ref):
+            with suppress(OSError):  # the ref is packed
+                times.append((self._common_dir / name).stat().st_mtime_ns)
+        return times
+
     async def swap(self, old: str, new: str) -> None:
         """Move the landing branch from `old`, which is '' to create it.
 

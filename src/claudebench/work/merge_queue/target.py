@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
 from claudebench.work.change import ChangeState
+from claudebench.work.git import GitError
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -19,7 +20,7 @@ from claudebench.work.merge_queue.view import ChangeRemoval
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Mapping
 
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.queue import MergeQueue
@@ -44,6 +45,14 @@ class MergeProposal(NamedTuple):
     is_exact: bool
     left_out: list[ChangeRemoval]
     evictions: list[ChangeRemoval]
+
+
+class MergeStart(NamedTuple):
+    """Where a merge starts: a `view_from_local_target`, the local target's tip, and the base of the series."""
+
+    view: SeriesView
+    old_target: str
+    base: str
 
 
 class MergeResult(NamedTuple):
@@ -113,21 +122,36 @@ async def merge(queue: MergeQueue, proposal: MergeProposal) -> MergeResult:
     async with queue.take_turn() as remote_view:
         old_target = await queue.refs.read_local_target()
         view = await view_from_local_target(queue, remote_view)
-        series = await _build_proposal(queue, view, proposal)
-        changes = view.group(series.commits)
-        claims = [RevisionClaim(id=change.id, revision=change.revision) for change in changes.values()]
-        if refused := await queue.records.confirm(claims, base=remote_view.tips.target):
-            names = list_names([changes[change_id].name for change_id in refused])
-            raise Conflict(f"Nothing was merged, because someone has rejected or dropped {names} during the check.")
-        await queue.refs.move_local_target(old_target, top_of(view.tips.target, series.commits))
+        start = MergeStart(view, old_target, base=remote_view.tips.target)
+        return await merge_in_turn(queue, start, proposal, approvals={})
 
-        failing = [removal for removal in series.removals if removal.change.id in proposal.digests]
-        result = MergeResult(list(changes.values()), series.check, [*proposal.left_out, *failing], evictions=[])
-        try:
-            rest = await queue.rebuild_in_turn(await queue.record_findings())
-        except (ClaudeBenchError, MergeQueuePaused) as error:  # the merge is done, and the next rebuild continues here
-            return result._replace(problem=str(error))
-        return result._replace(evictions=[removal for removal in rest.removals if not removal.is_recorded])
+
+async def merge_in_turn(
+    queue: MergeQueue, start: MergeStart, proposal: MergeProposal, approvals: Mapping[str, str]
+) -> MergeResult:
+    """Merge for a caller that has the turn. `approvals` has the digests whose requests must stand, by change id."""
+    view = start.view
+    series = await _build_proposal(queue, view, proposal)
+    changes = view.group(series.commits)
+    claims = [RevisionClaim(id=change.id, revision=change.revision) for change in changes.values()]
+    if approvals:
+        for claim in claims:
+            claim["digest"] = approvals[claim["id"]]
+    if refused := await queue.records.confirm(claims, base=start.base):
+        names = list_names([changes[change_id].name for change_id in refused])
+        cause = f"the approval of {names} has ended" if approvals else f"someone has rejected or dropped {names}"
+        raise Conflict(f"Nothing was merged, because {cause} during the check.")
+    await queue.refs.move_local_target(start.old_target, top_of(view.tips.target, series.commits))
+
+    failing = [removal for removal in series.removals if removal.change.id in proposal.digests]
+    result = MergeResult(list(changes.values()), series.check, [*proposal.left_out, *failing], evictions=[])
+    try:
+        if queue.project.remote:
+            await queue.records.finish_merge(claims)
+        rest = await queue.rebuild_in_turn(await queue.record_findings())
+    except (ClaudeBenchError, GitError, MergeQueuePaused) as error:
+        return result._replace(problem=str(error))  # the merge is done, and the next rebuild continues here
+    return result._replace(evictions=[removal for removal in rest.removals if not removal.is_recorded])
 
 
 async def _build_proposal(queue: MergeQueue, view: SeriesView, proposal: MergeProposal) -> CheckedSeries:

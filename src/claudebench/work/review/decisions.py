@@ -1,4 +1,4 @@
-"""The user's decisions about changes: allow, reject, drop and merge.
+"""The user's decisions about changes: allow, approve, reject, drop and merge.
 
 A drop and a merge each have a preview, which takes no lock. The queue thus keeps running while the user reads it.
 """
@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
-from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, ScreeningFinding
+from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, LineComment, ScreeningFinding
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult
 from claudebench.work.review.items import UNFINISHED, read_item
-from claudebench.work.review.repository import find_change, list_tasks
+from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
@@ -82,11 +82,17 @@ class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
 
 
 class MergePreview(NamedTuple):
-    """What a merge would do. `unshown` are its changes whose diff review has not printed."""
+    """What a merge would do.
+
+    Args:
+        unshown: its changes that the user has neither approved, nor been shown in the terminal.
+        unapproved: the names of the changes that stay in the series, because only the approved ones are merged.
+    """
 
     proposal: target.MergeProposal
     unshown: list[SeriesChange]
     warnings: dict[str, list[str]]  # by the name of the change
+    unapproved: list[str]
 
 
 class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
@@ -122,10 +128,39 @@ def allow(client: Client, allowance: ReviewAllowance) -> None:
     client.call("change.allow", id=allowance.id, fingerprints=[finding.fingerprint for finding in allowance.findings])
 
 
-def reject(client: Client, series: ReviewedSeries | None, name: str, reason: str, author: str) -> ReviewRejection:
+async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
+    """Approve a change as `series` has it. Raise `Conflict` if it has another revision or patch by now."""
+    change = find_change(client, series, name)
+    in_git = series.unmerged.get(change.id)
+    if not in_git:
+        raise Conflict(f"Nothing was approved, because {change.name} {_explain_absence(series, change)}.")
+    digest = await digest_from_git(series.queue, in_git)
+    if not change.record or change.record.digest != digest:
+        async with series.queue.take_turn() as view:
+            await series.queue.refresh_details(view, [change.id])
+    client.call("change.approve", id=change.id, digest=digest)
+
+
+def reject(
+    client: Client,
+    series: ReviewedSeries | None,
+    name: str,
+    reason: str,
+    author: str,
+    *,
+    comments: Sequence[LineComment] = (),
+) -> ReviewRejection:
     """Return a change to its agent. It stays in the series meanwhile, so no branch moves and no check runs."""
     change = find_change(client, series, name)
-    reply = client.call("change.reject", reason=reason, instanceId=author, **_identify(series, change))
+    if series:  # their code comes from git, and only this clone knows the values of its ignored files
+        comments = series.queue.screener.mask(list(comments))
+    reply = client.call(
+        "change.reject",
+        reason=reason,
+        comments=msgspec.to_builtins(comments),
+        instanceId=author,
+        **_identify(series, change),
+    )
     record = msgspec.convert(reply, ChangeRecord)
     rejection = ReviewRejection(
         id=record.task_id,
@@ -192,7 +227,14 @@ async def drop(client: Client, series: ReviewedSeries, preview: DropPreview, aut
 
 
 async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[str]) -> MergePreview:
-    """Return what a merge of the named changes would do, or without names a merge of all."""
+    """Return what a merge of the named changes would do.
+
+    Without names, it takes the changes that the user has approved, or all if there is no approval.
+
+    Raises:
+        Unauthorized: the client has only an agent's credentials.
+    """
+    user = client.call("change.request_merge", changes=[])["user"]
     change_ids = []
     for name in names:
         change = find_change(client, series, name)
@@ -202,10 +244,20 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
             raise Conflict(f"Nothing was merged, because {change.name} {_explain_absence(series, change)}.")
         change_ids.append(change.id)
     view = await target.view_from_local_target(series.queue, series.view)
+    approved = [change.id for change in series.unmerged.values() if change.record.approved_by == user]
+    unapproved = []
+    if approved and not names:
+        change_ids = approved
+        unapproved = [change.name for change in series.unmerged.values() if change.id not in approved]
     proposal = await target.propose_merge(series.queue, view, change_ids)
-    unshown = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
+    unshown = []
+    for change in proposal.changes:
+        if series.shown.get(change.id) == proposal.digests[change.id]:
+            continue
+        if change.id not in approved or change.record.digest != await digest_from_git(series.queue, change):
+            unshown.append(change)
     warnings = {change.name: (await series.queue.describe(change)).warnings for change in proposal.changes}
-    return MergePreview(proposal, unshown, warnings)
+    return MergePreview(proposal, unshown, warnings, unapproved)
 
 
 async def merge(series: ReviewedSeries, proposal: target.MergeProposal) -> ReviewMerge:

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.work.review.diff.parser import parse_diff
+
 if TYPE_CHECKING:
     from claudebench.work.model import CodeChange
 
@@ -19,6 +21,6 @@ DIGEST_LENGTH = 32
 
 def digest_revision(revision: int, details: CodeChange) -> str:
     """Return the digest of a landed revision. Line numbers, context and the order of files play no part."""
-    files = [line for line in details.diff.split("\n") if line.startswith(("+", "-"))]
+    files = sorted((file.commit_index, file.digest) for file in parse_diff(details.diff))
     shown = (files, details.is_diff_cut, details.files, details.warnings)
     return hashlib.sha256(msgspec.json.encode((revision, details.patch_digest, shown))).hexdigest()[:DIGEST_LENGTH]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -15,6 +16,7 @@ from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.target import view_from_local_target
+from claudebench.work.review.digest import digest_revision
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -116,6 +118,12 @@ async def read_reviewed_series(queue: MergeQueue) -> ReviewedSeries:
         local_view = await queue.read(strict=False, target=await queue.refs.read_local_target())
     unmerged = {change.id: change for change in local_view.changes.values() if change.id in view.changes}
     return ReviewedSeries(queue, view, unmerged)
+
+
+async def digest_from_git(queue: MergeQueue, change: SeriesChange) -> str:
+    """Return the digest that the server has for a change if its record is true to git."""
+    details = queue.screener.mask(await queue.describe_for_record(change))
+    return await asyncio.to_thread(digest_revision, change.revision, details)
 
 
 def find_change(client: Client, series: ReviewedSeries | None, name: str) -> NamedChange:

@@ -17,5 +17,5 @@ s.pending_drops = others
 store_series(s)
 -- The user may have rejected the change or retried its task since.
 local t = c and c.state == 'dropped' and c.n and load_task(c.n)
-if t and t.status == 'completed' and is_merged == '0' then drop_task(t) end
+if t and t.status == 'completed' and is_merged == '0' and not c.is_unaccepted then drop_task(t) end
 return {last_position(), is_repeatable = true}

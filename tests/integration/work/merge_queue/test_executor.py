@@ -1,0 +1,183 @@
+"""Decisions from the dashboard: nothing unseen is merged, and nothing twice."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from tests.integration.work.merge_queue.landing_shop import edited, open_shop
+
+from claudebench.client.client import Client
+from claudebench.errors import Conflict, Unauthorized
+from claudebench.testing.conditions import eventually
+from claudebench.work.change import ChangeState
+from claudebench.work.model import LANDED
+from claudebench.work.review import decisions, executor
+from claudebench.work.review.executor import executing_decisions
+from claudebench.work.review.repository import read_reviewed_series
+
+if TYPE_CHECKING:
+    from tests.integration.work.merge_queue.landing_shop import Shop, Team
+
+
+@pytest.fixture(autouse=True)
+def _only_events_wake(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(executor, "HEARTBEAT_S", 3600)
+
+
+async def _read(shop: Shop, name: str) -> dict[str, Any]:
+    return {"id": name, "digest": (await shop.change(name)).digest}
+
+
+async def _request_merge(shop: Shop, *names: str) -> None:
+    changes = [await _read(shop, name) for name in names]
+    for change in changes:
+        await shop.client.call("change.approve", **change)
+    await shop.client.call("change.request_merge", changes=changes)
+
+
+async def _execute(shop: Shop) -> None:
+    async with executing_decisions(shop.queue, shop.announce):
+        pass
+
+
+async def _has_executor(shop: Shop) -> bool:
+    series, _ = await shop.queue.records.list_open(shop.queue.records.series)
+    return series.has_executor
+
+
+async def test_two_executors_merge_a_double_click_once(shop: Shop) -> None:
+    """Running executors merge at once, with one check, although a drop just before has moved the approved lines."""
+    await shop.land("t-1", edited(l3="x\ny"))
+    await shop.land("t-2", edited(l3="x\ny", l5="z") | {"picture.png": "\0\1\2"})
+    other = await open_shop(shop.path, shop.client)
+    shop.checks.clear()
+    async with (
+        executing_decisions(shop.queue, shop.announce) as first,
+        executing_decisions(other.queue, shop.announce) as second,
+    ):
+        await asyncio.gather(first.wait_until_idle(), second.wait_until_idle())
+        assert await _has_executor(shop)
+        await shop.client.call("change.drop", **await _read(shop, "t-1"))
+        await eventually(lambda: shop.log() == ["t-2"])
+        await _request_merge(shop, "t-2")
+        await _request_merge(shop, "t-2")
+        await eventually(lambda: "merge: merged t-2 into main" in shop.announcements)
+
+    assert shop.log("main") == ["t-2"]
+    assert shop.checks + other.checks == ["main with t-2"]
+    assert await shop.states("t-1") == ("dropped", "cancelled")
+    assert shop.log((await shop.change("t-1")).saved_branch) == ["t-1"]
+    assert not await _has_executor(shop)
+
+
+async def test_a_forged_diff_is_replaced_and_not_merged(shop: Shop) -> None:
+    """The approval of a harmless diff with a harmful patch's digest merges nothing, and the true diff appears."""
+    await shop.land("t-1", {"run": "harmful\n"})
+    async with shop.queue.take_turn() as view:
+        [change] = view.changes.values()
+        forged = change.outcome(ChangeState.LANDED)
+        forged.details = await shop.queue.describe_for_record(change)
+        forged.details.diff = forged.details.diff.replace("harmful", "harmless")
+        await shop.queue.records.record([forged])
+    await _request_merge(shop, "t-1")
+    await _execute(shop)
+
+    record = await shop.client.call("change.get", id="t-1", diff=True)
+    assert shop.log("main") == []
+    assert "+harmful" in record["details"]["diff"]
+    assert "has changed since you approved it" in record["mergeProblem"]
+    assert "approvedBy" not in record
+
+
+async def test_a_failed_merge_ends_the_request_and_keeps_the_approval(shop: Shop) -> None:
+    """A failing check, a file in the way and a withdrawn approval each end the request with their reason."""
+    await shop.land_each("a", "b", "c")
+
+    async def find_problem(*names: str) -> str:
+        await _request_merge(shop, *names)
+        await _execute(shop)
+        record = await shop.change("t-2")
+        assert (record.approved_by, record.merge_requested_by, shop.log("main")) == ("owner", "", [])
+        return record.merge_problem
+
+    shop.flaky_failures = 2
+    assert (await find_problem("t-2")).endswith("| a flake")
+    third = await _read(shop, "t-3")
+    shop.during_checks = [lambda: shop.client.call("change.approve", approved=False, **third)]
+    assert "the approval of t-3 has ended" in await find_problem("t-2", "t-3")
+    (shop.path / "b").write_text("mine")
+    assert "is in the way: b" in await find_problem("t-2")
+
+
+async def test_the_next_executor_continues_after_a_crash(shop: Shop) -> None:
+    """A drop and a merge request survive a crash at each step, and the change is merged once."""
+    await shop.land_each("a", "b")
+    await shop.client.call("change.drop", **await _read(shop, "t-1"))
+    await _request_merge(shop, "t-2")
+    for step in ("change.finish_drop", "change.confirm", "change.record", ""):
+        shop.crash_before = step
+        await _execute(shop)
+        assert not shop.crash_before
+        shop.restart()
+
+    assert shop.log("main") == shop.log() == ["t-2"]
+    assert await shop.states("t-1") == ("dropped", "cancelled")
+    assert await shop.states("t-2") == ("merged", "completed")
+
+
+async def test_only_one_clone_merges_a_shared_change(team: Team) -> None:
+    """After a crash, another clone does not merge again. The record is unpushed for as long as the target has it."""
+    await team.one.land_each("a")
+    await _request_merge(team.one, "t-1")
+    team.one.crash_before = "change.finish_merge"
+    for shop in (team.one, team.two, team.one):
+        await _execute(shop)
+    assert (team.one.log("main"), team.two.log("main")) == (["t-1"], [])
+    assert (await team.one.change("t-1")).is_unpushed
+    with pytest.raises(Conflict, match="already merged"):
+        await team.one.client.call("change.drop", **await _read(team.one, "t-1"))
+
+    team.one.git("reset", "--hard", "origin/main")
+    await _execute(team.one)
+    assert not (await team.one.change("t-1")).is_unpushed
+    assert team.one.log("main") == []
+
+
+async def test_a_drop_spares_work_that_was_merged_by_hand(shop: Shop) -> None:
+    """A drop from a page that does not know of the user's own merge leaves the task completed."""
+    await shop.land_each("a")
+    shop.git("merge", LANDED)
+    await shop.client.call("change.drop", **await _read(shop, "t-1"))
+    await _execute(shop)
+
+    assert await shop.states("t-1") == ("dropped", "completed")
+
+
+async def test_a_record_without_a_digest_gets_one(shop: Shop) -> None:
+    """An executor stores the whole diff of 5,000 lines for a landing that was recorded without a digest."""
+    tip = await shop.queue.tip()
+    shop.git("branch", "--force", LANDED, shop.commit_on(tip, {"long": f"{'word ' * 20}\n" * 5000}))
+    [finding] = (await shop.queue.read()).findings
+    await shop.queue.records.record([finding])
+    assert not (await shop.change(finding.id)).digest
+    await _execute(shop)
+
+    record = await shop.change(finding.id)
+    assert record.digest
+    assert record.details
+    assert not record.details.is_diff_cut
+
+
+async def test_the_terminal_merges_only_what_is_approved(shop: Shop) -> None:
+    """Without names, a merge takes the approved changes and asks nothing. An agent's credentials cannot start one."""
+    await shop.land_each("a", "b")
+    with Client(**shop.client.options()) as user:
+        await decisions.approve(user, await read_reviewed_series(shop.queue), "t-2")
+        series = await read_reviewed_series(shop.queue)
+        preview = await decisions.preview_merge(user, series, [])
+    assert [change.name for change in preview.proposal.changes] == ["t-2"]
+    assert (preview.unshown, preview.unapproved) == ([], ["t-1"])
+    with Client(**shop.client.options() | {"token": ""}) as agent, pytest.raises(Unauthorized):
+        await decisions.preview_merge(agent, series, [])
