@@ -135,6 +135,11 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         """Whether the check ran and failed."""
         return self.state == "failed"
 
+    @property
+    def is_hook(self) -> bool:
+        """Whether a commit hook ran instead of the check. `command` is then the hook's title."""
+        return self.command.startswith(("pre-commit hook (", "prepare-commit-msg hook (", "commit-msg hook ("))
+
 
 class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """A file, with its numbers of added and deleted lines."""

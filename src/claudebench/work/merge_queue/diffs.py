@@ -21,6 +21,7 @@ PADDING_LINES_MIN = 20
 ABSENT_MODE = "000000"
 LINK_MODE = "120000"
 DIFF = ("diff-tree", "-r", "-M", "-l1000", "--no-ext-diff", "--no-textconv", "--ignore-submodules=none")
+PATCH = (*DIFF, "-p", "--full-index")  # only its id identifies a binary file, and a short id is easy to forge
 SOURCE_FILE = re.compile(
     r"\.([cm]?[jt]sx?|py|rb|php|pl|lua|(ba|z)?sh|ps1|bat|go|rs|java|kts?|cs|[ch](pp)?|cc|html|json|ya?ml|toml|md)$",
     re.IGNORECASE,
@@ -79,7 +80,7 @@ async def read_diff(git: Git, old: str, new: str, bytes_max: int) -> TreeDiff:
     """Return all changed files, with as many patches as fit into `bytes_max`."""
     listing, patch = await asyncio.gather(
         git.run(*DIFF, "--raw", "--numstat", "-z", old, new),
-        git.run(*DIFF, "-p", old, new, bytes_max=bytes_max),
+        git.run(*PATCH, old, new, bytes_max=bytes_max),
     )
     diff = TreeDiff(old, new, _parse_listing(listing))
     patches = iter(re.split(r"\n(?=diff --git )", patch))
@@ -99,7 +100,7 @@ async def read_single_patches(git: Git, diff: TreeDiff, files: list[FileDiff]) -
     """Read the first few files' patches as text, one by one, so that a large file cannot displace another."""
     for file in files[:SINGLE_PATCHES_MAX]:
         paths = [f":(literal){path}" for path in (file.old_path, file.path)]
-        file.patch = await git.run(*DIFF, "-p", "--text", diff.old, diff.new, "--", *paths, bytes_max=READ_BYTES_MAX)
+        file.patch = await git.run(*PATCH, "--text", diff.old, diff.new, "--", *paths, bytes_max=READ_BYTES_MAX)
         file.is_complete = bool(file.patch) and not _is_cut(file.patch, READ_BYTES_MAX)
         if file.is_disguised:
             await asyncio.to_thread(_count_and_condense, file)

@@ -17,9 +17,12 @@ from msgspec import Meta
 from claudebench.errors import count_noun
 from claudebench.work.change import ChangeRecord, ChangeState, describe_progress
 from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, CheckResult, CodeChange, FileChange
+from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+
+    from claudebench.work.review.diff.model import PatchFile
 
 T = TypeVar("T")
 
@@ -101,6 +104,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         state: the change's state, if it has a record.
         revision: the latest revision that has landed. `commit` is its last commit.
         is_mergeable: whether a merge of everything would take the change.
+        digest: like `rejected_revision` and the fields on approval and merging, a copy from the change's record.
         detail: the question, error or obstacle.
         notes: further facts about the change, such as the branch on which it is saved.
         branch: the worktree's branch.
@@ -117,6 +121,11 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     revision: int = 0
     commit: str = ""
     is_mergeable: bool = False
+    digest: str = ""
+    rejected_revision: int = 0
+    approved_by: str = ""
+    merge_requested_by: str = ""
+    merge_problem: str = ""
     change: CodeChange | None = None
     detail: str = ""
     notes: list[str] = []
@@ -173,6 +182,10 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         if self.group == "rejected" and self.status not in UNFINISHED:  # no agent will revise it
             commands = [DROP, RETRY]
         return [command.format(id=self.id) for command in commands if self.status or command == DROP]
+
+    def parse_diff(self) -> list[PatchFile]:
+        """Return the files of the change's diff."""
+        return parse_diff(self.change.diff, is_cut=self.change.is_diff_cut) if self.change else []
 
 
 def read_item(task: dict[str, Any] | None, record: ChangeRecord | None = None) -> ReviewItem:
@@ -236,7 +249,13 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     item.state = record.state
     item.revision = record.landed_revision
     item.commit = record.commits[-1] if record.commits else item.commit
-    item.is_mergeable = record.is_in_series and record.accepts(record.landed_revision)
+    item.is_mergeable = record.is_in_series and record.accepts(record.landed_revision) and not record.is_unpushed
+    item.digest = record.digest
+    item.rejected_revision = record.rejected_revision
+    if item.is_mergeable:
+        item.approved_by = record.approved_by
+        item.merge_requested_by = record.merge_requested_by
+        item.merge_problem = record.merge_problem
     if record.details and not record.details.agent and item.change and item.change.agent:
         # The record was made from git after an upgrade, so only the task's metadata has the check and the agent.
         record.details.check = item.change.check
@@ -260,6 +279,8 @@ def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
     """Return the group for a change, or ''. States such as `queued` play no part, as they outlast a killed worker."""
     if item.is_mergeable:
         return "landed" if item.status else "no task"
+    if record.is_unpushed and record.is_in_series and record.accepts(record.landed_revision):
+        return "unpushed"
     if record.state is ChangeState.DROPPED:
         return "merged anyway" if record.merged_revision else ""
     is_unfinished = item.status in UNFINISHED
@@ -275,7 +296,7 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     if not item.status:
         yield "it belongs to no task"
     if record.state is ChangeState.REJECTED:
-        yield f"your reason: {record.reason}"
+        yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
         yield f"it {record.reason}"
     if item.group == "rejected":
