@@ -175,6 +175,23 @@ class User:
     ) -> AsyncIterator[Session]:
         """Start `claudebench work` with the preset of an agent, from a shell in the repository. Its output is piped."""
         choice = f"{agent}:{model}" if model else agent
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "claudebench", "work", "--agent", choice, "--until-empty", *options),
+            cwd=self.repository,
+            env=self.preset_environment(agent, api, **variables),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        try:
+            yield Session(process, api)
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+
+    def preset_environment(self, agent: str, api: ScriptedApi, **variables: str) -> dict[str, str]:
+        """Return the environment in which claudebench finds an agent, and the agent finds the scripted model."""
         config = self.home / ".codex/config.toml"
         config.write_text(re.sub(r'(?<=base_url = )".*"', f'"{api.url}/v1"', config.read_text()))
         variables = {
@@ -187,20 +204,7 @@ class User:
             "PWD": str(self.repository),
             **variables,
         }
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "claudebench", "work", "--agent", choice, "--until-empty", *options),
-            cwd=self.repository,
-            env={name: value for name, value in variables.items() if value},
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-        )
-        try:
-            yield Session(process, api)
-        finally:
-            with suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
+        return {name: value for name, value in variables.items() if value}
 
     async def run(self, agent: str, *steps: Step, **more: Any) -> ScriptedApi:
         """Let an agent take these steps, and wait for its end. `more` is for `start`."""

@@ -48,6 +48,10 @@ class Preset(ABC):
         """Adjust the `launch` of the user's custom command, so that the agent expands nothing in the task's text."""
         return launch
 
+    def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:  # noqa: ARG002
+        """Return the arguments that open a conversation in a terminal, with hooks on and the user's own permissions."""
+        return [*self.model_arguments(model), f"{self.resume_option}={conversation}"]
+
     @abstractmethod
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record the facts of one output event in `ending`, and yield the texts to show for it.

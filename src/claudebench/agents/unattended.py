@@ -169,3 +169,18 @@ def require_guard(program: Program, directory: Path, url: str) -> bool:
     program.url = url
     program.require_guard(directory)
     return True
+
+
+def resume_interactively(name: str, conversation: str, directory: Path, url: str) -> list[str]:
+    """Return the command that opens a conversation in a terminal. `name` is its agent, such as `claude:haiku`.
+
+    Raises:
+        SettingsError: the agent is unknown or not installed.
+        Unguarded: the server at `url` would not check its calls in the directory.
+    """
+    (program,) = find_programs([name])
+    preset = PRESETS[program.agent]
+    path = program.command[0]
+    program.command = [path, *preset.interactive_arguments(path, conversation, split_agent(name).model)]
+    require_guard(program, directory, url)
+    return list(program.command)

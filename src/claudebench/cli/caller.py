@@ -6,9 +6,14 @@ import getpass
 import os
 import re
 from functools import cache
+from typing import TYPE_CHECKING
 
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client.address import find_current_workspace
+from claudebench.errors import SettingsError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 
 @cache
@@ -27,6 +32,20 @@ def default_workspace() -> str:
     from claudebench.settings import load
 
     return load().workspace
+
+
+def worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
+    """Return the prefix for worktree names: '' in the repository's own workspace, and otherwise `WORKSPACE-`.
+
+    Task ids repeat between workspaces, so their worktrees would collide. Only plain programs can work for another
+    workspace; with coding agents, this raises SettingsError.
+    """
+    if workspace == current_workspace():
+        return ""
+    if agent_names:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
+        hint = f"to change it, type: claudebench init --workspace {workspace}"
+        raise SettingsError(f"agents report to the workspace of their repository; {hint}")
+    return f"{workspace or 'default'}-"
 
 
 def author_name() -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
 import msgspec
 
@@ -11,10 +11,12 @@ from claudebench.errors import join_names
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
+TAKEN_OVER: Final = "taken over"
+"""The kind of question that holds a task while its user works on it."""
 FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
 """The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix."""
 
@@ -76,6 +78,9 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         revision: the revision that was last submitted from this worktree.
         submitted: that revision's snapshot commit, while it is queued or has landed.
         dropped_revision: the latest dropped revision whose work has been taken out of this worktree.
+        folder: where the agent runs, relative to the worktree.
+        takeover_start: the commit after which the user's own commits begin; '' once an agent has continued.
+        is_from_user: the user has submitted the work, so a problem returns it to them instead of to an agent.
     """
 
     phase: RoundPhase = RoundPhase.WRITE
@@ -91,6 +96,9 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     revision: int = 0
     submitted: str = ""
     dropped_revision: int = 0
+    folder: str = ""
+    takeover_start: str = ""
+    is_from_user: bool = False
 
 
 class Snapshot(NamedTuple):
@@ -179,6 +187,11 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     summary: str = ""
     agent: str = ""
     patch_digest: str = ""
+
+
+def is_taken_over(task: Mapping[str, Any]) -> bool:
+    """Return whether a task from `task.get` or `task.list` is held for its user."""
+    return "question" in task and task["question"]["kind"] == TAKEN_OVER
 
 
 def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:

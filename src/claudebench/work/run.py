@@ -11,15 +11,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from claudebench.amounts import Amount, describe_usage
-from claudebench.errors import SettingsError, join_names
+from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, list_names
+from claudebench.work.model import LANDED, TAKEN_OVER, is_taken_over, list_names
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
-from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner
+from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.review.executor import executing_decisions
@@ -31,7 +31,7 @@ from claudebench.work.workspace_status import StatusReporter, follow_workspace
 from claudebench.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
-from claudebench.worker.task_loop import TaskLoop
+from claudebench.worker.task_loop import HEARTBEAT_TIMEOUT_S, TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -138,7 +138,8 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         if plan.worktrees:
             loop = await merge_queue.enter_async_context(_start_merge_queue(programs, plan.worktrees, plan, reporter))
         else:
-            loop = _create_loop(programs, plan, partial(_run_and_report, programs.run, reporter), plan.max_concurrency)
+            execute = partial(_run_and_report, client, programs.run, reporter)
+            loop = _create_loop(programs, plan, execute, plan.max_concurrency)
 
         if not plan.until_empty:
             await _report_missing_agents(loop, plan, reporter)
@@ -245,7 +246,7 @@ async def _start_merge_queue(
         assert attempt
         attempts.add(attempt)
         try:
-            return await _run_and_report(repair.run, reporter, job, is_revision=await runner.is_revision(job))
+            return await _run_and_report(client, repair.run, reporter, job, is_revision=await runner.is_revision(job))
         finally:
             attempts.remove(attempt)
 
@@ -313,18 +314,31 @@ def _describe_start(check: CheckResult, branch: str, directory: str, agent_names
 
 
 async def _run_and_report(
-    run_task: TaskExecutor, reporter: WorkerReporter, job: Job, *, is_revision: bool = False
+    client: AsyncClient, run_task: TaskExecutor, reporter: WorkerReporter, job: Job, *, is_revision: bool = False
 ) -> dict[str, Any]:
     reporter.start(job, is_revision=is_revision)
     try:
         result = await run_task(job)
     except (Exception, asyncio.CancelledError) as error:
         outcome, reason = _describe_end(job, error)
-        reporter.end(job, outcome, reason)
+        try:
+            may_be_taken = job.cancel_reason == "lost" or isinstance(error, TaskInterrupted)
+            if may_be_taken and await _was_taken_over(client, job):
+                outcome = TAKEN_OVER
+                reason = job.text
+        finally:
+            reporter.end(job, outcome, reason)
         raise
     outcome = "" if "commit" in result else "completed"  # a change with a commit was already reported as landed
     reporter.end(job, outcome, result.get("summary", ""))
     return result
+
+
+async def _was_taken_over(client: AsyncClient, job: Job) -> bool:
+    try:
+        return is_taken_over(await client.call("task.get", id=job.id, timeout_s=HEARTBEAT_TIMEOUT_S))
+    except ClaudeBenchError:
+        return False
 
 
 def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:

@@ -97,7 +97,9 @@ class AskUser(Exception):
     If `kind` is `no change`, the user can also accept the task as done.
     """
 
-    def __init__(self, question: str, kind: Literal["question", "no change", "budget"] = "question") -> None:
+    def __init__(
+        self, question: str, kind: Literal["question", "no change", "budget", "taken over"] = "question"
+    ) -> None:
         super().__init__(question)
         self.question = question
         self.kind = kind

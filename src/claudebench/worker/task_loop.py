@@ -263,6 +263,14 @@ class TaskLoop:
         if self._failure:
             raise self._failure
 
+    async def run_one(self, claim: Callable[[], dict[str, Any] | None]) -> None:
+        """Register, and run only the task that `claim` then starts for this instance, if it returns one."""
+        self.throttle(jobs_max=0, is_awaited=False)
+        await self._register()
+        if task := claim():
+            self._start(task)
+        await self.run(until_empty=True)
+
     async def _is_out_of_work(self) -> bool:
         """Return whether an idle loop with `until_empty` should end.
 
@@ -544,7 +552,8 @@ class TaskLoop:
         if not was_pending or not isinstance(reply, ClaudeBenchError):
             return
         log.warning("%s: the server refused the outcome: %s", job.id, reply)
-        if isinstance(reply, InvalidParams | LimitReached) and outcome.method != "task.fail":  # it still holds the task
+        is_still_held = isinstance(reply, InvalidParams | LimitReached) or reply.data.get("reason") == "unlanded"
+        if is_still_held and outcome.method != "task.fail":
             self._unsent_outcomes[job.id, job.epoch] = failed(job, f"the server does not accept the result: {reply}")
 
     def _halve_batch(self, outcomes: list[Outcome], error: ClaudeBenchError) -> None:

@@ -36,6 +36,9 @@ class ClaudeCodePreset(Preset):
         message = {"type": "user", "client_composed": True, "message": {"role": "user", "content": assignment.prompt}}
         return super().launch(command, assignment._replace(prompt=json.dumps(message) + "\n"))
 
+    def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
+        return [HOOKS_ON, *super().interactive_arguments(program, conversation, model)]
+
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         match event:

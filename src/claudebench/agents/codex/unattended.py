@@ -64,6 +64,9 @@ class CodexPreset(Preset):
                 break
         return launch._replace(command=words)
 
+    def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:  # noqa: ARG002
+        return ["resume", HOOKS_ON, HOOKS_TRUSTED, *_overrides(""), *self.model_arguments(model), "--", conversation]
+
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         match event["type"], event.get("item", {}):

@@ -34,6 +34,10 @@ class GeminiPreset(Preset):
         fields = {name: _escape(value) for name, value in assignment.task.items() if isinstance(value, str)}
         return Launch(fill_arguments(command, fields), launch.stdin.replace(b"@", rb"\u0040"), launch.variables)
 
+    def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
+        # Hooks need a trusted folder.
+        return ["--skip-trust", *super().interactive_arguments(program, conversation, model)]
+
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it.
 

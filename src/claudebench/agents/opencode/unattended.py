@@ -33,6 +33,9 @@ class OpenCodePreset(Preset):
     def launch_custom(self, launch: Launch, command: list[str], assignment: Assignment) -> Launch:  # noqa: ARG002
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
+    def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
+        return [*standalone_option(program), *super().interactive_arguments(program, conversation, model)]
+
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""
         ending.conversation = ending.conversation or event.get("sessionID", "")

@@ -27,6 +27,8 @@ MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3  # how many of a task's dependencies the list names
 WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result from an agent or the merge queue
+QUESTION_STEPS = {"budget": "budget raise {}", "taken over": "task takeover {}"}
+BY_HAND = "Do a task yourself"
 MANAGE = "Add and follow tasks"
 # Matches the instructions for a model at the end of the hints in `domains/sessions/tools.py`.
 MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Continue|If it is a human)\b.*")
@@ -110,6 +112,49 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
         output.print_note("the file has no open item, such as: - [ ] Fix the login")
 
 
+@click.command("takeover", epilog=example("claudebench task takeover t-4"))
+@click.argument("id_", metavar="ID", help="Id of the task, such as t-7.")
+@click.option("--shell", is_flag=True, help="Open a shell instead of the agent's conversation.")
+@click.option("--submit", is_flag=True, help="Open nothing: check and land the work in the task's worktree.")
+@click.option("--hand-back", is_flag=True, help="Let an agent continue with the worktree as it is.")
+@click.option("--done-elsewhere", is_flag=True, help="Complete the task without the work in its worktree.")
+@click.option("--message", "-m", default="", help="The commit message with --submit; otherwise a note on the task.")
+@with_client
+def take_over(client: TerminalClient, id_: str, message: str, **actions: bool) -> int:
+    """Stop a task's agent, and continue its conversation yourself in its worktree.
+
+    Afterwards you submit the work to the merge queue, or hand the task back. Until then no agent works on it, even if
+    you close the terminal. Repeat the command to continue.
+    """
+    from claudebench.cli import takeover
+
+    if sum(actions.values()) > 1:
+        raise click.UsageError("use only one of --shell, --submit, --hand-back and --done-elsewhere")
+    if message and (actions["shell"] or not any(actions.values())):
+        raise click.UsageError("--message needs --submit, --hand-back or --done-elsewhere")
+    task_id = f"t-{id_}" if id_.isdigit() else id_
+    if actions["hand_back"]:
+        takeover.hand_back(client, task_id, message)
+        return 0
+    if actions["done_elsewhere"]:
+        _print_kept_work(takeover.complete_without_work(client, task_id, message))
+        return 0
+    return takeover.take_over(client, task_id, shell=actions["shell"], submit=actions["submit"], message=message)
+
+
+def print_cancelled(task: dict[str, Any]) -> None:
+    print_task(task)
+    _print_kept_work(task)
+
+
+def _print_kept_work(task: dict[str, Any]) -> None:
+    worktree = task["metadata"].get("worktree")
+    if isinstance(worktree, dict) and "path" in worktree:
+        path = output.format_cell(worktree["path"])
+        output.print_note(f"Any work in {path} is kept, but does not land.")
+        output.print_note(f"To reopen the task with it: claudebench task takeover {task['id']}")
+
+
 def print_tasks(answer: dict[str, Any]) -> None:
     """Print a page of `task list`, how to get the next page, and the progress of the agents' own todo lists."""
     from claudebench.identity import OWNER
@@ -148,7 +193,7 @@ def _task_row(task: dict[str, Any]) -> tuple[Any, ...]:
 def _status(task: dict[str, Any]) -> str:
     """Return a task's status for the list, including what a pending task is waiting for."""
     if "question" in task:
-        return "pending, asks you"
+        return "pending, taken over" if task["question"]["kind"] == "taken over" else "pending, asks you"
     if "runAt" in task:
         return f"pending until {task['runAt']}"
     if task["status"] == "completed" and _read_work(task).get("check") == "unchecked":
@@ -225,7 +270,7 @@ def _task_fields(task: dict[str, Any]) -> dict[str, Any]:
         del fields["metadata"]["change"]
         fields["change"] = f"claudebench review {task['id']}"
     if question := task.get("question"):  # its text is among the comments
-        step = f"budget raise {task['id']}" if question["kind"] == "budget" else f"task answer {task['id']} TEXT"
+        step = QUESTION_STEPS.get(question["kind"], "task answer {} TEXT").format(task["id"])
         fields["question"] = f"{question['kind']} of {question['by']}; claudebench {step}"
     return fields
 
@@ -376,6 +421,7 @@ add_commands(
         example='claudebench task answer t-7 "as an option"',
         arguments=("id", "text"),
         joins_words=True,
+        hidden=("withoutWork",),
         show=print_answered,
     ),
     RequestCommand(
@@ -418,7 +464,7 @@ add_commands(
         example='claudebench task cancel t-1 --reason "no longer needed"',
         arguments=("id",),
         descriptions={"reason": "Why the task is no longer wanted"},
-        show=print_task,
+        show=print_cancelled,
     ),
     RequestCommand(
         name="delete",
@@ -459,8 +505,9 @@ add_commands(
         for_worker="agent.set_report",
         in_session=True,
     ),
-    section="Do a task yourself",
+    section=BY_HAND,
 )
+app.add_section(BY_HAND, take_over)
 add_commands(
     app,
     RequestCommand(

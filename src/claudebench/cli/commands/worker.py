@@ -11,7 +11,7 @@ import click
 
 from claudebench.agents.unattended import find_programs, require_guard, wrap_command
 from claudebench.cli import output
-from claudebench.cli.caller import current_workspace
+from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.client import connect
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
@@ -117,7 +117,7 @@ def work(
     checkout = asyncio.run(open_checkout(Path.cwd()))
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
-    prefix = _worktree_prefix(client.workspace, agent_names)
+    prefix = worktree_prefix(client.workspace, agent_names)
     plan = _create_plan(worker_options, programs, agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs)
     plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice)
@@ -225,20 +225,6 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
     for problem in problems:
         output.print_note(problem)
     return usable, agent_names
-
-
-def _worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
-    """Return the prefix for worktree names: '' in the repository's own workspace, and otherwise `WORKSPACE-`.
-
-    Task ids repeat between workspaces, so their worktrees would collide. Only plain programs can work for another
-    workspace; with coding agents, this raises SettingsError.
-    """
-    if workspace == current_workspace():
-        return ""
-    if agent_names:  # their hooks and tools do not read CLAUDEBENCH_WORKSPACE
-        hint = f"to change it, type: claudebench init --workspace {workspace}"
-        raise SettingsError(f"agents report to the workspace of their repository; {hint}")
-    return f"{workspace or 'default'}-"
 
 
 def _choose_project(

@@ -42,11 +42,11 @@ class ReviewProgress:
     def waiting(self) -> Iterator[None]:
         """Show progress during a block that first waits for its turn in the queue."""
         with self._bar:
-            self._show("waiting for the merge queue")
+            self.show("waiting for the merge queue")
             yield
 
     def set_check(self, description: str) -> None:
-        self._show(f"checking {description}" if description else "updating the branches")
+        self.show(f"checking {description}" if description else "updating the branches")
         if description and not sys.stderr.isatty():
             output.print_note(f"checking {description}")
 
@@ -54,7 +54,8 @@ class ReviewProgress:
         if event not in set(ChangeState):  # the command's result names the changes that have left the series
             output.print_note(text)
 
-    def _show(self, description: str) -> None:
+    def show(self, description: str) -> None:
+        """Replace the description of the running step."""
         self._bar.close()
         self._bar.enter_context(output.progress(description))
 

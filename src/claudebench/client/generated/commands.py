@@ -188,7 +188,7 @@ class BudgetCommands(CommandGroup):
 
 
 class ChangeCommands(CommandGroup):
-    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge."""
+    """The commands `change.*`. Right `person`: allow, approve, drop, reject, request_merge, submit, take_over."""
 
     def allow(self, id: str, fingerprints: Sequence[str], **options: Unpack[CallOptions]) -> ChangeRecord:
         """Let a change land despite its findings, such as a test key. This ends its task's question."""
@@ -288,6 +288,14 @@ class ChangeCommands(CommandGroup):
     def request_merge(self, changes: Sequence[ReviewedChange], **options: Unpack[CallOptions]) -> ChangeMergeResult:
         """Request the merge of approved changes. The user's executor carries it out, now or when it starts."""
         return self._run("change.request_merge", ChangeMergeResult, options, changes=changes)
+
+    def submit(self, id: str, epoch: int, instance_id: str, **options: Unpack[CallOptions]) -> Task:
+        """End a takeover, and start the task for the instance that lands the user's work, whatever its roles."""
+        return self._run("change.submit", Task, options, id=id, epoch=epoch, instanceId=instance_id)
+
+    def take_over(self, id: str, *, epoch: int | None = None, **options: Unpack[CallOptions]) -> Task:
+        """Take a task from its worker, and hold it until `change.submit` or `task.answer`. This uses no attempt."""
+        return self._run("change.take_over", Task, options, id=id, epoch=epoch)
 
     def update(
         self, task_id: str, epoch: int, series: str,
@@ -1022,15 +1030,17 @@ class TaskCommands(CommandGroup):
     """The commands `task.*`. Right `answer`: answer."""
 
     def answer(
-        self, id: str, *, text: str | None = None, accept: bool | None = None, epoch: int | None = None,
-        **options: Unpack[CallOptions],
+        self, id: str, *, text: str | None = None, accept: bool | None = None, without_work: bool | None = None,
+        epoch: int | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
-        return self._run("task.answer", Task, options, id=id, text=text, accept=accept, epoch=epoch)
+        return self._run(
+            "task.answer", Task, options, id=id, text=text, accept=accept, withoutWork=without_work, epoch=epoch,
+        )
 
     def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
-        kind: Literal["budget", "no change", "question"] | None = None, **options: Unpack[CallOptions],
+        kind: Literal["budget", "no change", "question", "taken over"] | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return self._run(

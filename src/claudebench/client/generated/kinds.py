@@ -25,9 +25,10 @@ REPEATABLE = frozenset({
 FOR_PERSONS = frozenset({
     "agent.halt", "agent.resume", "approval.answer", "approval.revoke", "audit.accept", "audit.tail", "audit.verify",
     "budget.raise", "budget.set", "change.allow", "change.approve", "change.drop", "change.reject",
-    "change.request_merge", "circuit.reset", "circuit.trip", "delivery.pause", "delivery.resume", "event.dead.drop",
-    "event.dead.retry", "event.group.drop", "event.group.resolve_gaps", "lease.release", "limit.set", "loss.review",
-    "member.add", "member.remove", "member.rotate", "pattern.switch", "record.list_workspaces", "record.rebuild",
-    "record.verify", "task.answer", "undo.apply", "undo.diff", "undo.dismiss", "undo.forget", "undo.list",
-    "undo.preview", "undo.status", "webhook.add", "webhook.remove", "webhook.rotate", "webhook.test",
+    "change.request_merge", "change.submit", "change.take_over", "circuit.reset", "circuit.trip", "delivery.pause",
+    "delivery.resume", "event.dead.drop", "event.dead.retry", "event.group.drop", "event.group.resolve_gaps",
+    "lease.release", "limit.set", "loss.review", "member.add", "member.remove", "member.rotate", "pattern.switch",
+    "record.list_workspaces", "record.rebuild", "record.verify", "task.answer", "undo.apply", "undo.diff",
+    "undo.dismiss", "undo.forget", "undo.list", "undo.preview", "undo.status", "webhook.add", "webhook.remove",
+    "webhook.rotate", "webhook.test",
 })

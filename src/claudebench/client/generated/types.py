@@ -2276,7 +2276,9 @@ class TaskQuestion(ApiType, kw_only=True):
     delivered: bool | None = None
     """Whether an agent has received the instruction"""
     kind: str
-    """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up"""
+    """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
+    user works on the task
+    """
 
 
 class TaskReportResult(ApiType, kw_only=True):

@@ -72,7 +72,16 @@ local function is_ready(t)
   return is_free(t) and t.waiting == 0 and not t.options.run_at_ms and not t.options.is_asking
 end
 
+-- Returns whether the user holds the task to work on it by hand. The hold is a kind of question.
+local function is_taken_over(t)
+  return t.options.is_asking and cjson.decode(redis.call('HGET', k_task(t.n), 'result')).kind == 'taken over'
+end
+
 local function refuse_asking(t)
+  if is_taken_over(t) then
+    return refuse(CONFLICT, 'the task is taken over. To land its work, the user types: claudebench task takeover t-'
+      .. t.n .. ' --submit')
+  end
   return refuse(CONFLICT, 'the task waits until the user answers its question with: claudebench task answer t-' .. t.n)
 end
 

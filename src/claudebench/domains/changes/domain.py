@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.changes import changes, examples, store
+from claudebench.domains.changes import changes, examples, store, takeovers
 
 DOMAIN = Domain(
     name="changes",
     pattern=Pattern.CENTRALIZED,
-    modules=(changes, examples, store),
-    services=lambda server: (store.ChangeStore(server.connection),),
+    modules=(changes, examples, store, takeovers),
+    services=lambda server: (store.ChangeStore(server.connection), takeovers.TakeoverStore(server.connection)),
 )

@@ -26,8 +26,11 @@ Text = Annotated[str, Meta(min_length=1, max_length=500)]
 MESSAGE_MAX = 4_000  # characters
 Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
-    Literal["question", "no change", "budget"],
-    Meta(description="`no change`: the text is the last message of an agent that changed nothing; `budget`: used up"),
+    Literal["question", "no change", "budget", "taken over"],
+    Meta(
+        description="`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; "
+        "`taken over`: the user works on the task"
+    ),
 ]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]
 Description = Annotated[str, Meta(max_length=65_536, description="Details of the work")]
@@ -177,6 +180,9 @@ class TaskAnswerRequest(TaskRequest):
     text: Annotated[Message | None, Meta(description="The answer, which the next agent reads")] = None
     accept: Annotated[
         bool, Meta(description="Complete a task whose agent has changed nothing, or withdraw a rejection")
+    ] = False
+    without_work: Annotated[
+        bool, Meta(description="With `accept`: complete a task that is taken over, without the work in its worktree")
     ] = False
     epoch: Annotated[
         Annotated[int, Meta(ge=0)] | None, Meta(description="Epoch of the task; rejected if it has asked again since")

@@ -241,7 +241,8 @@ class TaskStore:
         n = model.task_number(request.id)
         epoch = "" if request.epoch is None else request.epoch
         text = _encode(request.text) if request.text else ""
-        return _task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, int(request.accept)))
+        flags = (int(request.accept), int(request.without_work))
+        return _task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
 
     async def split(
         self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask], who: Identity = OWN_AGENT

@@ -42,6 +42,7 @@ GROUPS = {
     "set aside": GroupTitle("set aside", "set aside"),
     "stopped": GroupTitle("stopped", "stopped"),
     "question": GroupTitle("asks you", "ask you"),
+    "taken over": GroupTitle("taken over", "taken over"),
     "budget": GroupTitle("over budget", "over budget"),
     "check failed": GroupTitle("still fails", "still fail"),
     "failed": GroupTitle("failed", "failed"),
@@ -60,6 +61,7 @@ GROUPS = {
 REJECT = 'review reject {id} "REASON"'
 DROP = "review drop {id}"
 RETRY = "task retry {id}"
+TAKEOVER = "task takeover {id}"
 ANSWER = 'task answer {id} "ANSWER"'
 COMMANDS = {
     "landed": [REJECT, DROP],
@@ -69,9 +71,10 @@ COMMANDS = {
     "set aside": [DROP, REJECT, RETRY],
     "stopped": ["review allow {id}", ANSWER, "task cancel {id}"],
     "question": [ANSWER],
+    "taken over": [TAKEOVER, f"{TAKEOVER} --submit", f"{TAKEOVER} --hand-back"],
     "budget": ["budget raise {id}"],
-    "check failed": [RETRY],
-    "failed": [RETRY],
+    "check failed": [RETRY, TAKEOVER],
+    "failed": [RETRY, TAKEOVER],
     "no change": [ANSWER, "task answer {id} --accept", "task cancel {id}"],
     "missing": [RETRY],
     "elsewhere": [REJECT, DROP],

@@ -49,8 +49,8 @@ class CodingAttempt:
 
     @property
     def request(self) -> str:
-        """The task's text and description as one string, with which a later edit is detected."""
-        return f"{self.job.text}\n{self.job.task.get('description', '')}"
+        """The task's request, as `describe_request` returns it."""
+        return describe_request(self.job.task)
 
     @property
     def planned_parts(self) -> list[dict[str, Any]]:
@@ -80,3 +80,8 @@ class CodingAttempt:
         holder = {"taskId": self.job.id, "epoch": self.job.epoch, "series": self.queue.records.series}
         reply = await self.programs.call("change.update", state=state, **holder, **fields)
         self.change = msgspec.convert(reply, ChangeRecord)
+
+
+def describe_request(task: dict[str, Any]) -> str:
+    """Return a task's text and description as one string, with which a later edit is detected."""
+    return f"{task['text']}\n{task.get('description', '')}"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.errors import ClaudeBenchError, NotFound
 from claudebench.work.git import GitError
+from claudebench.work.model import is_taken_over
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -42,15 +43,18 @@ async def _trim_idle(worktrees: Worktrees, client: AsyncClient) -> None:
         await worktrees.delete_abandoned_scratch()
     for stored in await asyncio.to_thread(worktrees.list_untrimmed):
         with suppress(ClaudeBenchError, GitError, OSError):  # the next pass tries again
-            if stored.idle_s > IDLE_MAX_S or await _has_task_ended(stored, client):
+            if await _is_abandoned(stored, client):
                 await worktrees.trim(stored)
 
 
-async def _has_task_ended(stored: StoredWorktree, client: AsyncClient) -> bool:
+async def _is_abandoned(stored: StoredWorktree, client: AsyncClient) -> bool:
+    is_old = stored.idle_s > IDLE_MAX_S
     if not stored.task_id:
-        return False
+        return is_old
     try:
         task = await client.call("task.get", id=stored.task_id)
     except NotFound:
         return True
-    return task["createdAt"] != stored.created_at or task["status"] in {"cancelled", "completed"}
+    if task["createdAt"] != stored.created_at or task["status"] in {"cancelled", "completed"}:
+        return True
+    return is_old and not is_taken_over(task)

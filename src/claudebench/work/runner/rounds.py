@@ -2,7 +2,7 @@
 
 The worktree's `RoundState` is saved after each step, so that a crash loses no finished work. Its phases are:
 
-    WRITE  -> SUBMIT   the agent has finished, or an evicted change was restored
+    WRITE  -> SUBMIT   the agent has finished, the user has submitted, or an evicted change was restored
     SUBMIT -> REPAIR   a conflict, a secret, a failed hook or check, or a refused push
     REPAIR -> SUBMIT   the agent has finished, or the user has allowed what looked like a secret
     any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
@@ -23,15 +23,16 @@ from claudebench.work.commit_message import (
 )
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
+from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
 from claudebench.work.runner.screening import describe_findings, is_allowed, screen_revision, write_question
+from claudebench.work.runner.user_work import describe_return
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 from claudebench.worker.job import AskUser, FailTask
 
@@ -69,7 +70,7 @@ class TaskRounds:
         Raises:
             Exception: any other outcome, as `TaskLoop` expects it.
         """
-        await self._exclude_old_work()
+        await exclude_old_work(self._worktree, self._attempt.change)
         await self._resume()
         for _ in range(SUBMISSIONS_MAX):
             async with AsyncExitStack() as repair_turn:
@@ -92,24 +93,11 @@ class TaskRounds:
         self._state.feedback = feedback or {}
         self._worktree.save_state()
 
-    async def _exclude_old_work(self) -> None:
-        """Keep work that has landed or was dropped from being applied again, if its worktree has outlived it."""
-        state = self._state
-        change = self._attempt.change
-        if state.submitted and state.revision == change.landed_revision:
-            self._worktree.exclude(state.submitted)
-        if state.dropped_revision < change.dropped_revision:
-            await self._worktree.discard()
-            state.dropped_revision = change.dropped_revision
-            state.feedback = {}
-        state.submitted = ""
-        self._worktree.save_state()
-
     async def _resume(self) -> None:
         """Choose the first phase from what has happened to the task and its change since the last attempt."""
         state = self._state
         change = self._attempt.change
-        self._evicted = await self._read_evicted()
+        self._evicted = await read_evicted(self._queue, self._worktree, change)
         is_resubmitted = state.revision > change.landed_revision
         if self._evicted and not is_resubmitted and not change.awaits_revision:
             # It may well apply and pass again, so no agent runs before it has been tried.
@@ -131,15 +119,6 @@ class TaskRounds:
             if merged.conflicts:
                 self._contested = RepairHold(merged.conflicts, self._evicted[-1].tree)
 
-    async def _read_evicted(self) -> list[SeriesCommit]:
-        """Return the change's commits if they have left the series, and belong into the worktree."""
-        change = self._attempt.change
-        was_dropped = change.dropped_revision >= change.landed_revision
-        if not change.saved_branch or was_dropped or self._worktree.has_restored(change.commits):
-            return []
-        await self._queue.refs.fetch_saved(change.saved_branch)
-        return await read_commits(self._queue.git, change.commits)
-
     async def _wait_for_repair_turn(self, repair_turn: AsyncExitStack, hold: RepairHold) -> None:
         attempt = self._attempt
         attempt.reporter.set_stage(self._job, TaskStage.WAITING_FOR_REPAIR)
@@ -160,6 +139,10 @@ class TaskRounds:
             self._is_at_tip = False
             if self._state.phase is RoundPhase.SUBMIT:
                 return
+            if self._state.is_from_user:
+                raise AskUser(describe_return(self._job.id, self._state.feedback))
+            self._state.takeover_start = ""
+            self._state.folder = str(self._worktree.directory.relative_to(self._worktree.path))
             is_repair = self._state.phase is RoundPhase.REPAIR
             if is_repair and attempt.change.repairs >= REPAIRS_MAX:
                 await attempt.update_change(attempt.change.state, repairs=0)
@@ -363,7 +346,9 @@ class TaskRounds:
         state.failures += 1
         if state.failures < ROUNDS_MAX:
             self._enter(RoundPhase.REPAIR, feedback)
-            text = f"{self._back_with_agent}, round {state.failures + 1} of {ROUNDS_MAX}"
+            text = self._back_with_agent
+            if not state.is_from_user:
+                text += f", round {state.failures + 1} of {ROUNDS_MAX}"
             self._attempt.reporter.report(self._job, feedback["kind"], text)
             return
         # A retry of the task gets all rounds and repairs again.
@@ -374,4 +359,6 @@ class TaskRounds:
 
     @property
     def _back_with_agent(self) -> str:
+        if self._state.is_from_user:
+            return "back with you"
         return f"back with {self._state.agent or 'an agent'}"

@@ -18,8 +18,10 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED, CodeChange, TaskStage, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
+from claudebench.work.runner.earlier_work import inherit_conversation
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.slots import AgentSlots
+from claudebench.work.runner.user_work import returning_to_user
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
 from claudebench.worker.job import AskUser, FailTask, Paused, SplitTask
@@ -167,14 +169,10 @@ class MergeQueueRunner:
         worktree = None
         try:
             async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:
-                await attempt.save_metadata(worktree={"path": str(worktree.path), "branch": worktree.branch})
-                last_state = self.queue.conversations.get(earlier.id)
-                if last_state and not worktree.state.agent:
-                    worktree.state.agent = last_state.agent
-                    worktree.state.conversation = last_state.conversation
-                    worktree.state.message = last_state.message
-                    worktree.state.request = last_state.request
-                await TaskRounds(attempt, worktree).run()
+                await attempt.save_metadata(worktree=worktree.location)
+                inherit_conversation(self.queue, worktree, earlier)
+                with returning_to_user(worktree):
+                    await TaskRounds(attempt, worktree).run()
                 attempt.change = await self._read_change(job)
                 if earlier.saved_branch and attempt.change.is_done and worktree.has_restored(earlier.commits):
                     await self.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])

@@ -11,6 +11,7 @@ import asyncio
 import fcntl
 import os
 import re
+import socket
 import time
 from contextlib import asynccontextmanager, suppress
 from itertools import count
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
 
 LOCK_CHECK_S = 0.1
 LISTING_BYTES_MAX = 500_000
+SAVE_MESSAGE = "Save the work"
+UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -91,6 +94,7 @@ class Worktree:
         self.branch = files.branch
         self.lock = files.lock
         self.is_new = not files.record.base
+        self.head_when_opened = files.record.head  # later commits were made without a worker
         self.state = files.record.state
         self.left_out: set[str] = set()  # the new files that the last snapshot took for the check's output
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
@@ -99,6 +103,11 @@ class Worktree:
     def files(self) -> WorktreeDirectory:
         """The worktree's files and git metadata."""
         return self._files
+
+    @property
+    def location(self) -> dict[str, str]:
+        """The value of the key `worktree` in the task's metadata."""
+        return {"path": str(self.path), "branch": self.branch, "host": socket.gethostname()}
 
     @property
     def base(self) -> str:
@@ -263,7 +272,7 @@ class Worktree:
             # The agent's commits stay in the history, unless they build on commits that have left the landing branch.
             if not await git.is_ahead(base, tip):
                 parents = [work, tip]
-        return await git.commit(tree, f"Put the work on top of {LANDED}", *parents), conflicts
+        return await git.commit(tree, UPDATE_MESSAGE, *parents), conflicts
 
     async def _is_part_of(self, snapshot: Snapshot, commits: list[str]) -> bool:
         """Return whether the commits already have the snapshot's work, as after a crash before the clean-up."""
@@ -347,7 +356,7 @@ class Worktree:
         tree = await self._git.run("write-tree")
         commit = head
         if tree != head_tree or len(parents) > 1:
-            commit = await self._git.commit(tree, "Save the work", *parents)
+            commit = await self._git.commit(tree, SAVE_MESSAGE, *parents)
 
         # In the middle of a rebase or bisection, the files have only a part of the work. Abort it and start again.
         if original_head := await self._find_original_head():
@@ -493,11 +502,17 @@ class Worktrees:
 
     @asynccontextmanager
     async def check_out(
-        self, task: Mapping[str, Any], start: str, on_output: Callable[[bytes], None] = lambda _: None
+        self,
+        task: Mapping[str, Any],
+        start: str,
+        on_output: Callable[[bytes], None] = lambda _: None,
+        *,
+        keep: bool = False,
     ) -> AsyncIterator[Worktree]:
         """Yield a task's worktree. A new one begins at `start`. Afterwards it is removed if it has no work.
 
         This waits while another program of the task runs on this machine. `on_output` receives the setup's output.
+        With `keep`, the worktree stays as the block leaves it, because the user may still be editing it.
 
         Raises:
             GitError: the worktree cannot be created.
@@ -514,7 +529,8 @@ class Worktrees:
                     yield worktree
                 finally:
                     with suppress(GitError, OSError):  # it stays; the outcome of the task does not change
-                        await worktree.close()
+                        if not keep:
+                            await worktree.close()
                 return
 
     async def run_check(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:

@@ -23,5 +23,5 @@ while #c.allowed > ALLOWED_MAX do table.remove(c.allowed, 1) end
 c.findings = nil
 c.updated_ms = now_ms
 save_change(c)
-resume_asking_task(t)
+if not is_taken_over(t) then resume_asking_task(t) end
 return {emit_change(c, 'allowed', c.revision), cmsgpack.pack(c)}

@@ -59,5 +59,5 @@ save_change(c)
 redis.call('HSET', k_changedetails(c.id), 'comments', packed_comments)
 add_comment(t.n, decision.by, cjson.encode('The change was rejected in review: ' .. decision.reason))
 send_back(t, 'change rejected')
-if t.options.is_asking then resume_asking_task(t) end
+if t.options.is_asking and not is_taken_over(t) then resume_asking_task(t) end
 return {emit_change(c, 'rejected', c.revision), cmsgpack.pack(c), packed_comments}

@@ -1,7 +1,7 @@
 -- finish: ends a task for the session that works on it. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep session task attempts queue path_leases refuse event
+-- uses  presence sweep session task attempts queue path_leases unlanded_work refuse event
 -- KEYS  work
 -- ARGV  given_ms actor meta n outcome summary result
 -- `outcome` is `completed`, `failed` or `given_back`, `summary` a JSON string, `result` JSON. Returns {position, n}.
@@ -9,6 +9,9 @@ local session = acting_for(actor, n)
 -- A subagent that repeats its call means the task that it ended, not the one that its session has begun since.
 if session ~= actor and n == '' then n = redis.call('HGET', k_work(actor), 'ended') or '' end
 local t, refusal = choose(session, n)
+if refusal then return refusal end
+if is_taken_over(t) then return refuse_asking(t) end
+refusal = outcome == 'completed' and not finished(t) and refuse_unlanded(t)
 if refusal then return refusal end
 local id = 't-' .. t.n
 local is_mine = t.owner == session

@@ -2,7 +2,7 @@
 --
 -- uses  presence sweep transitions ownership changes reopening split_tasks refuse event
 -- KEYS  task
--- ARGV  given_ms actor meta n epoch by text accept
+-- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
 
 -- Records that no further revision of a landed change will come. This withdraws its rejection.
@@ -32,7 +32,11 @@ if is_stale(t, epoch) then return stale(t, 'the task has another question now; r
 local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
 local c = change_of(t)
 local has_rejected_work = c and awaits_revision(c) and is_in_series(c)
-if accept == '1' and question.kind ~= 'no change' and not has_rejected_work then
+if accept == '1' and is_taken_over(t) then
+  if without_work ~= '1' then return refuse_asking(t) end
+  if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
+  question.text = text ~= '' and cjson.decode(text) or 'The user has completed this task.'
+elseif accept == '1' and question.kind ~= 'no change' and not has_rejected_work then
   return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
 end
 

@@ -7,7 +7,7 @@
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_repeat(t, instance, epoch, 'completed') then return {last_position(), t.status, t.finished_ms} end
-local refusal = not_holder(t, instance, epoch, 'completed')
+local refusal = refuse_completion(t, epoch) or not_holder(t, instance, epoch, 'completed')
 if refusal then return refusal end
 
 if resume_parts(t) then

@@ -1,9 +1,9 @@
 -- delete: deletes a task that no instance holds.
 --
 -- flags  allow-oom
--- uses  presence sweep queue ownership transitions dependencies changes refuse event
+-- uses  presence sweep queue ownership transitions dependencies changes unlanded_work refuse event
 -- ARGV  given_ms actor meta n
--- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has an unmerged change.
+-- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has unmerged work.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
@@ -13,6 +13,12 @@ if not finished(t) and not is_free(t) and not t.options.placed_ms then
 end
 if has_unmerged_change(t) then
   return refuse(CONFLICT, "the task's change is not merged; merge it, or run: claudebench review drop t-" .. t.n)
+end
+local is_given_up = t.status == 'cancelled' or t.status == 'completed'
+if not is_given_up and has_unlanded_work(t) then
+  local give_up = t.status == 'failed' and 'review drop' or 'task cancel'
+  return refuse(CONFLICT, string.format("the task's work has not landed. To land it, type `claudebench task takeover "
+    .. 't-%d --submit`. To give it up, first type `claudebench %s t-%d`', t.n, give_up, t.n), 'reason', 'unlanded')
 end
 
 withdraw(t, '')

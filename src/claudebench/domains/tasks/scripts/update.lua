@@ -2,7 +2,7 @@
 -- Assessment: TASK_UPDATE
 --
 -- flags  allow-oom
--- uses  presence sweep transitions claiming task task_agent queue refuse ownership event
+-- uses  presence sweep transitions claiming task task_agent queue unlanded_work refuse ownership event
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n instance epoch update
 -- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
@@ -79,6 +79,7 @@ if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
 local caller = instance ~= '' and instance or actor
 if refuse_task(t) and not is_open_to_others(t, new, caller) then return refuse_task(t) end
+if new.metadata and is_task_worktree(new.metadata.worktree) then t.options.had_worktree = true end
 new.metadata = new.metadata and merge_metadata(t, new.metadata)
 if new.metadata and #new.metadata > METADATA_MAX then
   return refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
@@ -98,7 +99,7 @@ elseif reopens then
 elseif starts then
   refusal = may_begin(t, caller)
 elseif finishes then
-  refusal = may_end(t, instance, epoch, status)
+  refusal = status == 'completed' and refuse_completion(t, epoch) or may_end(t, instance, epoch, status)
 end
 if new.agent and not changes_agent(t, new.agent) then new.agent = nil end
 if new.agent and not refusal then refusal = refuse_agent(t, new.agent) end

@@ -28,6 +28,17 @@ local function unfinished_dependents(t)
   return dependents
 end
 
+-- Makes a task without a holder wait for the user. The question replaces an earlier one.
+local function suspend(t, kind, author, text)
+  local question = cjson.encode({at = now_ms, kind = kind, by = author, text = text})
+  remove_ready(t)
+  t.options.is_asking = true
+  free_task(t)
+  redis.call('HSET', k_task(t.n), 'result', question)
+  redis.call('ZADD', k_asking, t.n, t.n)
+  emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
+end
+
 -- Suspends an unfinished task until the user decides whether it continues without the task number `dropped`.
 local function ask_about_drop(t, dropped)
   release_if_held(t, 'dependency dropped')
@@ -37,13 +48,7 @@ local function ask_about_drop(t, dropped)
   if t.options.is_asking then -- the earlier question still needs its answer
     text = text .. '\n\n' .. cjson.decode(redis.call('HGET', k_task(t.n), 'result')).text
   end
-  local question = cjson.encode({at = now_ms, kind = 'question', by = 'claudebench', text = text})
-  remove_ready(t)
-  t.options.is_asking = true
-  free_task(t)
-  redis.call('HSET', k_task(t.n), 'result', question)
-  redis.call('ZADD', k_asking, t.n, t.n)
-  emit('task.asked', 't-' .. t.n, '{' .. task_members(t) .. ',"result":' .. question .. '}')
+  suspend(t, is_taken_over(t) and 'taken over' or 'question', 'claudebench', text)
 end
 
 -- Makes the uncompleted parts of `parent`, and their parts, wait for task t.

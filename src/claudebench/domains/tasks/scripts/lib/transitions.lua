@@ -1,5 +1,5 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
--- uses  task queue refuse dependencies changes reopening split_tasks
+-- uses  task queue unlanded_work refuse dependencies changes reopening split_tasks
 -- KEYS  task own dead finished comments waits stuck dependents ls labelled children asking
 
 -- In the checks below, `instance` and `epoch` are '' if the caller did not send them. `status` is the status that
@@ -57,6 +57,13 @@ local function may_end(t, instance, epoch, status)
   if status == 'completed' and t.waiting > 0 then
     return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting)
   end
+end
+
+-- Returns an error if completing a task would leave its work behind. Call it before not_holder, whose advice to claim
+-- the task would not help. A former holder, and a task that has ended, are left to not_holder.
+local function refuse_completion(t, epoch)
+  if is_stale(t, epoch) or (finished(t) and t.status ~= 'failed') then return nil end
+  return refuse_unlanded(t)
 end
 
 -- Returns an error if the task cannot be reopened. Only a user, not an agent, can reopen a dead letter.

@@ -1,0 +1,243 @@
+"""Runs `claudebench task takeover` in the terminal: the user's session, the question after it, and the result."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import subprocess
+import sys
+import termios
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
+from enum import StrEnum
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from claudebench.agents.unattended import resume_interactively
+from claudebench.cli import output
+from claudebench.cli.caller import worktree_prefix
+from claudebench.cli.review.steps import ReviewProgress
+from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
+from claudebench.client.async_client import AsyncClient
+from claudebench.errors import Conflict, SettingsError, count_noun
+from claudebench.work.git import GitError
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import is_taken_over, list_names, quote_output
+from claudebench.work.programs.program import Unguarded
+from claudebench.work.review.repository import open_queue
+from claudebench.work.takeover import hold
+from claudebench.work.takeover.landing import land_submitted
+from claudebench.work.worktrees.check import SetupFailed
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
+from claudebench.worker.job import FailTask
+from claudebench.worker.outcome import log
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from claudebench.cli.client import TerminalClient
+    from claudebench.work.model import CodeChange
+
+FILES_SHOWN = 20
+CHOICES = """
+  s  submit it to the merge queue
+  m  edit the commit message
+  h  hand the task back to an agent
+  k  keep holding it"""
+
+
+class TakeoverChoice(StrEnum):
+    """What the user does with a task after their session. The values are the keys."""
+
+    SUBMIT = "s"
+    EDIT_MESSAGE = "m"
+    HAND_BACK = "h"
+    KEEP = "k"
+
+
+class TerminalTakeover:
+    """One run of the command. The event loop stops between its steps, so that Ctrl-C interrupts a question at once."""
+
+    def __init__(
+        self, client: TerminalClient, worker_client: AsyncClient, runner: asyncio.Runner, task_id: str
+    ) -> None:
+        self._client = client
+        self._worker_client = worker_client
+        self._run = runner.run
+        self._task_id = task_id
+        self._progress = ReviewProgress()
+        self._started_in = Path.cwd()
+        checkout = self._run(open_checkout(self._started_in))
+        if checkout.top.parent.name == f"{checkout.main.name}.worktrees":  # it is removed when its work lands
+            os.chdir(checkout.main)
+            checkout = self._run(open_checkout(checkout.main))
+        self._queue = self._run(open_queue(Path.cwd(), client, worker_client, self._progress))
+        self._worktrees = Worktrees(checkout, self._queue.project, worktree_prefix(client.workspace, agent_names=()))
+
+    def run(self, *, shell: bool, submit: bool, message: str) -> int:
+        """Hold the task, let the user work unless they only submit, and act on their choice. Return the exit code."""
+        with ExitStack() as worktree_lock:
+            takeover = self._take_over(worktree_lock)
+            choice = TakeoverChoice.SUBMIT
+            if not submit:
+                choice = self._work(takeover, shell=shell)
+            if choice is TakeoverChoice.KEEP:
+                self._print_how_to_continue()
+                return 0
+            if choice is TakeoverChoice.HAND_BACK:
+                note = click.prompt("A note for the agent (optional)", default="", show_default=False, err=True)
+                hand_back(self._client, self._task_id, note)
+                return 0
+            if not self._run(takeover.save_work()).file_count:
+                return self._submit_unchanged(takeover)
+            if message:
+                takeover.set_message(message)
+            takeover.mark_submitted()
+        return self._land(takeover.task)
+
+    def _take_over(self, worktree_lock: ExitStack) -> hold.TaskTakeover:
+        opened = AsyncExitStack()
+        worktree_lock.callback(lambda: self._run(opened.aclose()))
+        opening = hold.take_over(self._client, self._queue, self._worktrees, self._task_id, self._progress.show)
+        with self._progress.waiting():
+            return self._run(opened.enter_async_context(opening))
+
+    def _work(self, takeover: hold.TaskTakeover, *, shell: bool) -> TakeoverChoice:
+        """Open the user's session, and return what they choose afterwards. Without a terminal, only hold the task."""
+        output.print_text(f"{self._task_id} is taken over, in {takeover.directory}")
+        if conflicts := self._run(takeover.worktree.unresolved()):
+            output.print_note(f"It has conflict markers in {output.format_cell(list_names(conflicts))}.")
+        if not (sys.stdin.isatty() and sys.stdout.isatty()):
+            return TakeoverChoice.KEEP
+        has_resumed = not shell and self._open_conversation(takeover)
+        if not has_resumed:
+            output.print_note("Opening a shell there. Type `exit` when you are done.")
+            _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, takeover.worktree.environment)
+        _print_files(self._run(takeover.save_work()))
+        return _choose(takeover)
+
+    def _open_conversation(self, takeover: hold.TaskTakeover) -> bool:
+        """Run the agent until the user exits it. Return False if there is no conversation that can be opened."""
+        state = takeover.worktree.state
+        if not state.conversation:
+            return False
+        try:
+            command = resume_interactively(state.agent, state.conversation, takeover.directory, self._client.url)
+        except (SettingsError, Unguarded) as error:
+            output.print_note(f"The conversation cannot be opened: {error}")
+            return False
+        output.print_note(f"Opening the conversation with {state.agent}. Exit it when you are done.")
+        environment = takeover.worktree.environment
+        for name in (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE):  # the agent must not get the user's rights
+            environment.pop(name, None)
+        if code := _run_in_foreground(command, takeover.directory, environment):
+            shell_command = f"claudebench task takeover {self._task_id} --shell"
+            output.print_note(f"{state.agent} exited with {code}. To work without it: {shell_command}")
+        return True
+
+    def _submit_unchanged(self, takeover: hold.TaskTakeover) -> int:
+        if not takeover.change.is_in_series:
+            raise Conflict(
+                f"{self._task_id} has no change to submit, and stays taken over. If it needs none, type: "
+                f"claudebench task takeover {self._task_id} --done-elsewhere"
+            )
+        hold.complete_without_work(self._client, self._task_id)
+        self._run(takeover.worktree.close())
+        if not takeover.worktree.path.exists():
+            self._client.call("task.update", id=self._task_id, updates={"metadata": {"worktree": None}})
+        output.print_text(f"You changed nothing, so {self._task_id} is back in review as it was.")
+        return 0
+
+    def _land(self, task: dict[str, Any]) -> int:
+        log.setLevel(logging.ERROR)  # the outcome is printed below
+        with suppress(asyncio.CancelledError):  # by a second stop signal
+            display = WorkerDisplay(json=False)
+            self._run(land_submitted(self._client, self._worker_client, self._worktrees, task, display))
+        task = self._client.call("task.get", id=self._task_id)
+        if is_taken_over(task):
+            output.print_text(task["question"]["text"])
+            self._print_how_to_continue()
+            return 1
+        if task["status"] != "completed":
+            explanation = self._client.call("task.why", id=self._task_id)["explanation"]
+            output.print_text(f"{self._task_id} is submitted, but not completed. {explanation}")
+            if task["status"] == "pending":
+                output.print_note("A worker continues from here. If none is running: claudebench work")
+            return 1
+        output.print_note("To merge it: claudebench review")
+        if not self._started_in.exists():
+            output.print_note(f"The worktree is removed. Your checkout is {Path.cwd()}")
+        return 0
+
+    def _print_how_to_continue(self) -> None:
+        command = f"claudebench task takeover {self._task_id}"
+        output.print_note(f"You still hold it. To continue: {command}; to finish, add --submit or --hand-back")
+
+
+def take_over(client: TerminalClient, task_id: str, *, shell: bool, submit: bool, message: str) -> int:
+    """Take a task over in the working directory's repository, and return the exit code."""
+    try:
+        with asyncio.Runner() as runner, closing(AsyncClient(**client.options())) as worker_client:
+            takeover = TerminalTakeover(client, worker_client, runner, task_id)
+            return takeover.run(shell=shell, submit=submit, message=message)
+    except SetupFailed as error:
+        problem = f"The setup `{error.command}` fails. Repair it, and repeat this command."
+        output.print_note(quote_output(problem, error.output))
+        return 1
+    except (MergeQueuePaused, GitError, FailTask) as error:
+        raise Conflict(str(error)) from None
+
+
+def hand_back(client: TerminalClient, task_id: str, note: str) -> None:
+    """Return a task to the agents, and print what happens next."""
+    hold.hand_back(client, task_id, note)
+    output.print_text(f"{task_id} is handed back. An agent continues with your edits as soon as a worker is free.")
+    output.print_note("If none is running: claudebench work")
+
+
+def complete_without_work(client: TerminalClient, task_id: str, note: str) -> dict[str, Any]:
+    """Complete a task that the user has done elsewhere, and return it."""
+    task = hold.complete_without_work(client, task_id, note)
+    output.print_text(f"{task_id} is {task['status']}. Later tasks get your work once it is committed on your branch.")
+    return task
+
+
+def _run_in_foreground(command: Sequence[str], directory: Path, environment: Mapping[str, str]) -> int:
+    """Run an interactive program, and return its exit code. Ctrl-C is meant for that program alone."""
+    handler = signal.signal(signal.SIGINT, lambda *_: None)  # unlike SIG_IGN, a handler is not inherited
+    try:
+        return subprocess.call(command, cwd=directory, env={**environment, "PWD": str(directory)})  # noqa: S603
+    except OSError as error:
+        raise SettingsError(f"{command[0]} cannot be started: {error.strerror}") from None
+    finally:
+        signal.signal(signal.SIGINT, handler)
+
+
+def _print_files(change: CodeChange) -> None:
+    output.print_text(f"\n{count_noun(change.file_count, 'changed file')}")
+    shown = change.files[:FILES_SHOWN]
+    output.print_rows([f"  {file.path}", f"+{file.added} -{file.deleted}"] for file in shown)
+    if change.file_count > len(shown):
+        output.print_text(f"  and {change.file_count - len(shown)} more")
+
+
+def _choose(takeover: hold.TaskTakeover) -> TakeoverChoice:
+    """Ask what to do with the work, until the choice is not to edit its message."""
+    termios.tcflush(sys.stdin, termios.TCIFLUSH)  # keys that were meant for the agent choose nothing
+    keys = click.Choice([choice.value for choice in TakeoverChoice], case_sensitive=False)
+    while True:
+        subject = takeover.message.partition("\n")[0]
+        output.print_text(f"Commit message: {subject}\n{CHOICES}")
+        try:
+            key = click.prompt("What next?", type=keys, default=TakeoverChoice.KEEP.value, show_choices=False, err=True)
+        except click.Abort:
+            return TakeoverChoice.KEEP
+        if key != TakeoverChoice.EDIT_MESSAGE:
+            return TakeoverChoice(key)
+        if edited := click.edit(takeover.message):
+            takeover.set_message(edited.strip())

@@ -1,0 +1,47 @@
+"""Reconciles a task's worktree with what has happened to the earlier revisions of its change."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from claudebench.work.merge_queue.history import read_commits
+
+if TYPE_CHECKING:
+    from claudebench.work.change import ChangeRecord
+    from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.worktrees.worktrees import Worktree
+
+
+def inherit_conversation(queue: MergeQueue, worktree: Worktree, change: ChangeRecord) -> None:
+    """Give a new worktree the conversation and commit message of the one that was removed when its change landed."""
+    state = worktree.state
+    last_state = queue.conversations.get(change.id)
+    if last_state and not state.agent and not state.takeover_start:
+        state.agent = last_state.agent
+        state.conversation = last_state.conversation
+        state.folder = last_state.folder
+        state.message = last_state.message
+        state.request = last_state.request
+
+
+async def exclude_old_work(worktree: Worktree, change: ChangeRecord) -> None:
+    """Keep work that has landed or was dropped from being applied again, if its worktree has outlived it."""
+    state = worktree.state
+    if state.submitted and state.revision == change.landed_revision:
+        worktree.exclude(state.submitted)
+    if state.dropped_revision < change.dropped_revision:
+        await worktree.discard()
+        state.dropped_revision = change.dropped_revision
+        state.feedback = {}
+    state.submitted = ""
+    worktree.save_state()
+
+
+async def read_evicted(queue: MergeQueue, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
+    """Return the change's commits if they have left the series, and belong into the worktree."""
+    was_dropped = change.dropped_revision >= change.landed_revision
+    if not change.saved_branch or was_dropped or worktree.has_restored(change.commits):
+        return []
+    await queue.refs.fetch_saved(change.saved_branch)
+    return await read_commits(queue.git, change.commits)

@@ -1,0 +1,146 @@
+"""`claudebench task takeover`, and the other ways of finishing a task by hand."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.integration.command_line import run_command
+from tests.integration.repositories import git
+from tests.support.terminal import open_terminal
+
+from claudebench.client.async_client import AsyncClient
+from claudebench.errors import Conflict, Stale, Unauthorized
+from claudebench.work.model import LANDED, is_taken_over
+from claudebench.work.runner.idle_worktrees import IDLE_MAX_S, _is_abandoned
+from claudebench.work.worktrees.worktrees import StoredWorktree
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.integration.command_line import CommandResult
+    from tests.integration.work.backlog import Backlog
+
+    from claudebench.testing import Server
+
+ELSEWHERE = {"path": "/nowhere/shop.worktrees/t-1", "branch": "claudebench/t-1", "host": "build-box"}
+
+
+async def run_task(backlog: Backlog, *words: str, folder: Path | None = None) -> CommandResult:
+    """Run `claudebench task`."""
+    return await run_command(folder or backlog.shop, "task", *words, *backlog.address, environment=backlog.variables)
+
+
+async def start_elsewhere(backlog: Backlog) -> None:
+    """Let a worker on another machine begin t-1, with epoch 1."""
+    await backlog.add("")
+    await backlog.client.call("system.register", instanceId="far", roles=[])
+    await backlog.client.call("task.claim", instanceId="far")
+    await backlog.client.call("change.update", taskId="t-1", epoch=1, series="shared/main", state="working")
+    await backlog.client.call("task.update", id="t-1", updates={"metadata": {"worktree": ELSEWHERE}})
+
+
+async def test_the_users_work_lands_without_an_agent(backlog: Backlog) -> None:
+    """A takeover stops the agent, a failed check returns to the user, and the fix lands with their commit message."""
+    worktree = backlog.home / f"shop.worktrees/{backlog.address[-1]}-t-1"
+    await backlog.add("touch bad; trap 'touch last; exit' TERM; touch ~/begun; wait_until false", maxAttempts=1)
+    async with backlog.working():
+        await backlog.wait_for_file("begun")
+        assert str(worktree) in (await run_task(backlog, "takeover", "t-1")).out
+        assert (worktree / "last").exists()
+    assert backlog.texts("taken over") == ["Change the shop"]
+
+    (worktree / "list").write_text("whole\n")
+    git(worktree, "commit", "-am", "Finish the list")
+    refused = await run_task(backlog, "takeover", "t-1", "--submit")
+    assert refused.code == 1
+    assert "bad is there" in refused.out
+    assert is_taken_over(await backlog.get("t-1"))
+
+    (worktree / "bad").unlink()
+    assert (await run_task(backlog, "takeover", "t-1", "--submit", folder=worktree)).code == 0
+    assert git(backlog.shop, "log", "-1", "--format=%s", LANDED) == "Finish the list"
+    assert backlog.files == ["last", "list"]
+    assert backlog.runs == ["t-1"]
+
+
+async def test_a_landed_task_is_edited_in_a_shell_and_handed_back(backlog: Backlog) -> None:
+    """The agent continues its conversation with the user's edit and note; a second takeover meanwhile is refused."""
+    await backlog.add("cat list > copy")
+    await backlog.work()
+    command = (sys.executable, "-m", "claudebench", "task", "takeover", "t-1", "--shell", *backlog.address)
+    variables = {"PATH": os.environ["PATH"], **backlog.variables}
+    async with open_terminal(command, variables, backlog.shop, columns=200, rows=40) as terminal:
+        await terminal.has_shown("Opening a shell")
+        assert (await backlog.change("t-1"))["state"] == "rejected"
+        assert "already open" in (await run_task(backlog, "takeover", "t-1", "--submit")).err
+        terminal.type("echo mine > list; exit\r")
+        await terminal.has_shown("1 changed file list .* What next")
+        terminal.type("h\rCopy it again\r")
+        assert await terminal.process.wait() == 0
+
+    await backlog.work()
+    assert backlog.read("copy") == "mine"
+    assert "Copy it again" in backlog.prompt("t-1")
+    assert backlog.count_conversations("t-1") == 1
+
+
+async def test_a_task_on_another_machine_is_not_stopped(backlog: Backlog) -> None:
+    """The error names the machine, and the task can still be completed without its work."""
+    await backlog.work()
+    await start_elsewhere(backlog)
+
+    assert "build-box" in (await run_task(backlog, "takeover", "t-1")).err
+    assert (await backlog.get("t-1"))["status"] == "in_progress"
+    assert ELSEWHERE["path"] in (await run_task(backlog, "takeover", "t-1", "--done-elsewhere")).err
+    assert (await backlog.get("t-1"))["status"] == "completed"
+
+
+async def test_no_completion_leaves_work_behind(backlog: Backlog) -> None:
+    """Completing or deleting a task with unlanded work is refused with the command that lands it."""
+    call = backlog.client.call
+    refused = pytest.raises(Conflict, match="task takeover t-1 --submit")
+    await start_elsewhere(backlog)
+    with refused:
+        await call("task.complete", id="t-1", epoch=1)
+    await call("task.release", id="t-1", epoch=1)
+    with refused:
+        await call("task.update", id="t-1", updates={"status": "completed"})
+    with refused:
+        await call("task.delete", id="t-1")
+    await run_task(backlog, "next")
+    assert "task takeover t-1 --submit" in (await run_task(backlog, "finish", "completed", "by hand")).err
+    await backlog.decide("change.take_over", "t-1")
+    with refused:
+        await backlog.decide("task.answer", "t-1", accept=True)
+
+    await call("task.cancel", id="t-1")
+    assert "task takeover t-1" in (await backlog.get("t-1"))["comments"][-1]["text"]
+    await call("task.delete", id="t-1")
+
+
+async def test_the_hold_is_fenced_and_lasts(backlog: Backlog, shared: Server) -> None:
+    """Only the user takes a task over, and neither its old worker, a rejection nor a week's pause affects the hold."""
+    call = backlog.client.call
+    await start_elsewhere(backlog)
+    with pytest.raises(Unauthorized):
+        await call("change.take_over", id="t-1")
+    with pytest.raises(Stale):
+        await backlog.decide("change.take_over", "t-1", epoch=0)
+    await backlog.decide("change.take_over", "t-1", epoch=1)
+    held = await backlog.get("t-1")
+    await backlog.decide("change.take_over", "t-1")
+    assert await backlog.get("t-1") == held
+    assert held["attempts"] == 0
+
+    with pytest.raises(Stale):
+        await call("task.fail", id="t-1", epoch=1)
+    with pytest.raises(Stale):
+        await backlog.decide("change.submit", "t-1", epoch=1, instanceId="far")
+    await backlog.reject("t-1")
+    assert not (await call("task.claim", instanceId="far"))["claimed"]
+    assert "task takeover t-1" in (await call("task.why", id="t-1"))["nextStep"]
+    async with AsyncClient(shared.url, workspace=backlog.address[-1]) as client:
+        assert not await _is_abandoned(StoredWorktree("t-1", "t-1", held["createdAt"], 2 * IDLE_MAX_S), client)
