@@ -33,7 +33,7 @@ ERROR_CHARACTERS_MAX = 500
 # No agent has an error code for a wrong model. A message that this misses counts as an ordinary failure.
 _MODEL_ERROR = re.compile(
     r"(?i)model.{0,300}not[ _]?(found|exist|available)|(unknown|invalid|unsupported) model"
-    r"|model (is not supported|identifier is invalid|unavailable)"
+    r"|model (is not supported|identifier is invalid|unavailable)|requested entity was not found"
 )
 _LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
 

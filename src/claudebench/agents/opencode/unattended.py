@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 from claudebench.agents.preset import TOO_MANY_REQUESTS, Json, Preset, describe_call, record_retry
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from claudebench.work.programs.program import Assignment, Ending, Launch
 
 PLUGIN_OUTPUT = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}  # else version 2 discards it
+_LOGGED_MODEL_ERROR = re.compile(r'(?m)^timestamp=.{0,200} error="ProviderModelNotFoundError: ([^"]+)')
 
 
 class OpenCodePreset(Preset):
