@@ -123,3 +123,17 @@ async def add_backlog(client: RawClient) -> None:
     await client.call("task.create", text="Describe max_length in the README", dependsOn=["t-4"])
     result = {"summary": "Fixed two broken links.", "files": ["README.md"], "check": "unchecked"}
     await client.call("task.complete", **await begin_task(client, "Mend the links of the README"), result=result)
+
+
+async def land_revision(client: RawClient, revision: int, change: Any) -> None:
+    """Claim the task that the user has sent back, and land its next revision."""
+    task = (await client.call("task.claim", instanceId=WORKER))["task"]
+    commit = f"{revision:040x}"
+    await record_outcome(client, task["id"], "landed", revision=revision, commits=[commit], details=change)
+    result = {"commit": commit, "branch": LANDED, "check": "passed"}
+    await client.call("task.complete", id=task["id"], instanceId=WORKER, epoch=task["epoch"], result=result)
+
+
+async def report_executor(client: RawClient, lease_ms: int = 60_000) -> None:
+    """Report that a process carries out decisions, or with 0 that it has stopped."""
+    await client.call("change.heartbeat", series=SERIES, executor="e", clone="c", target="main", leaseMs=lease_ms)

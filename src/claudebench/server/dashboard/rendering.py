@@ -96,6 +96,11 @@ def render_plain(
     return HttpResponse(status, body.encode(), HEADERS)
 
 
+def render_fragment(template: str, **values: object) -> Markup:
+    """Return a part of a page that depends only on `values`. A thread can call this."""
+    return Markup(_environment().get_template(template).render(values))  # noqa: S704 - the template has escaped it
+
+
 def error_page(error: ClaudeBenchError) -> PageContent:
     """Return the page that shows an error."""
     return PageContent("error.html", "Error", {"message": error.message}, error.status)

@@ -13,7 +13,7 @@ from claudebench.server.dashboard.pages.go_to import read_go_to
 from claudebench.server.dashboard.pages.health import read_health
 from claudebench.server.dashboard.pages.now import read_now
 from claudebench.server.dashboard.pages.patterns import read_patterns
-from claudebench.server.dashboard.pages.review import read_review
+from claudebench.server.dashboard.pages.review.page import read_review
 from claudebench.server.dashboard.pages.rules import read_rules
 from claudebench.server.dashboard.pages.schedules import read_schedules
 from claudebench.server.dashboard.pages.tasks import read_tasks

@@ -103,7 +103,7 @@ export function isConfirmed(text, action) {
 }
 
 // Shows an error below the button's place. The text is outside of <main>, where updates would remove it.
-function showError(message, button, place) {
+export function showError(message, button, place) {
   (button.closest("dialog") ?? document.body).append(errorText);
   errorText.textContent = message;
   errorText.showPopover();

@@ -31,6 +31,11 @@ addEventListener("keydown", (event) => {
   else if (setting.checked && press(event.key)) event.preventDefault();
 });
 
+// Adds a page's own shortcuts, or replaces the common ones.
+export function addShortcuts(shortcuts) {
+  Object.assign(actions, shortcuts);
+}
+
 // Runs the shortcut of a key. Returns whether the browser's default action must be prevented.
 function press(key) {
   const followsGo = Date.now() - goAt < GO_MS;

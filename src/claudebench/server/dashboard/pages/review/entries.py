@@ -1,0 +1,170 @@
+"""Reads the entries of the page Review: tasks with their changes."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from claudebench.errors import NotFound
+from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
+from claudebench.server.transports.http import encode_json
+from claudebench.work.change import ChangeRecord
+from claudebench.work.review.items import STATUSES, read_item
+
+if TYPE_CHECKING:
+    from claudebench.domains.tasks.model import Task
+    from claudebench.server.dashboard.page import PageRequest
+    from claudebench.work.model import CodeChange
+    from claudebench.work.review.items import ReviewItem
+
+CHANGE_PAGES_MAX = 5  # of each workspace; a page has up to 1 MiB
+
+
+@dataclass(frozen=True, slots=True)
+class ReviewEntry:
+    """A task with its change. A task without a change has an empty record."""
+
+    workspace: str
+    task: Task | None
+    record: ChangeRecord
+    item: ReviewItem
+    url: str
+
+    @property
+    def key(self) -> str:
+        """A name that is unique in all workspaces. The browser stores drafts under it."""
+        return f"{self.workspace}-{self.record.id or self.item.id}"
+
+    @property
+    def is_mergeable(self) -> bool:
+        """Whether the change waits for a merge."""
+        return self.item.is_mergeable and not self.record.is_unpushed
+
+    @property
+    def is_approved(self) -> bool:
+        """Whether the change waits for a merge, and the user has approved it."""
+        return self.is_mergeable and bool(self.record.approved_by)
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether the change waits for the user's approval."""
+        return self.is_mergeable and not self.record.approved_by
+
+    @property
+    def revision(self) -> int:
+        """The landed revision to show, or 0 if the user must look at work that has not landed."""
+        is_stuck = self.item.group in {"check failed", "stopped"} and not self.is_mergeable
+        return 0 if is_stuck else self.record.landed_revision
+
+    def offers(self, command: str) -> bool:
+        """Return whether the terminal's review offers a command, such as `task retry`, as a next step."""
+        return any(offered.startswith(command) for offered in self.item.commands)
+
+
+async def list_entries(page: PageRequest) -> tuple[list[ReviewEntry], bool]:
+    """Return the open changes and the latest tasks of each status in display order, and whether there are more."""
+    workspaces = await page.workspaces()
+    counts = await count_tasks(page, workspaces)
+    groups = [await read_group(page, counts, status, NEWEST, ROWS_MAX) for status in STATUSES]
+    tasks = {(row.workspace, row.task.id): row.task for group in groups for row in group.rows}
+    is_cut = any(len(group.rows) < group.count for group in groups)
+    entries = []
+    for workspace in workspaces:
+        records, has_more = await _list_records(page, workspace)
+        is_cut |= has_more
+        for record in records:
+            task = tasks.pop((workspace, record.task_id), None)
+            if not task and record.landed_revision:
+                task = await _find_task(page, workspace, record.task_id)
+            entries.append(make_entry(page, workspace, task, record))
+    entries += [make_entry(page, workspace, task, None) for (workspace, _), task in tasks.items()]
+    entries = [entry for entry in entries if entry.item.group]  # a task with nothing to review has no group
+    return sorted(entries, key=_display_order), is_cut
+
+
+async def read_entry(page: PageRequest, workspace: str, name: str) -> ReviewEntry:
+    """Return a task or change in any state, with its description and comments.
+
+    Raises:
+        NotFound: there is neither.
+    """
+    try:
+        record = await page.read("change.get", workspace, id=name)
+    except NotFound:
+        if not name.startswith("t-"):
+            raise
+        return make_entry(page, workspace, await page.read("task.get", workspace, id=name), None)
+    return make_entry(page, workspace, await _find_task(page, workspace, record.task_id), record)
+
+
+async def read_revision(
+    page: PageRequest, entry: ReviewEntry, revision: int, digest: str, *, diff: bool
+) -> CodeChange | None:
+    """Return the details of a landed revision, or with 0 of the latest work.
+
+    Returns None if they are no longer kept, or if `digest` is given and a rebuild has since changed the patch.
+    """
+    if not entry.record.id:
+        return entry.item.change
+    if not entry.record.digest and revision == entry.revision:
+        revision = 0  # earlier versions did not store details by revision
+    try:
+        record: ChangeRecord = await page.read(
+            "change.get", entry.workspace, id=entry.record.id, revision=revision, diff=diff
+        )
+    except NotFound:
+        return None
+    is_replaced = revision and digest and record.digest != digest
+    return None if is_replaced else record.details
+
+
+def make_entry(page: PageRequest, workspace: str, task: Task | None, record: ChangeRecord | None) -> ReviewEntry:
+    """Return the entry for a task, a change, or both."""
+    item = read_item(json.loads(encode_json(task)), record)
+    url = review_url(page, workspace, id=item.id)
+    return ReviewEntry(workspace, task, record or ChangeRecord(id=""), item, url)
+
+
+def review_url(page: PageRequest, workspace: str, path: str = "/review", **params: object) -> str:
+    """Return the URL of something in one workspace, on a page that covers the same workspaces as this one."""
+    return page.url(path, **params, workspace="" if page.workspace else workspace)
+
+
+def requested_workspace(page: PageRequest) -> str:
+    """Return the workspace that `review_url` has put into the URL, or else the reader's default."""
+    return page.workspace or page.app.resolve_workspace(page.query.get("workspace", ""), page.identity)
+
+
+def requested_revision(page: PageRequest, parameter: str) -> int:
+    """Return a revision number from the query string, or 0."""
+    try:
+        return max(0, int(page.query.get(parameter, "")))
+    except ValueError:
+        return 0
+
+
+def _display_order(entry: ReviewEntry) -> tuple[int, str, int]:
+    group, number = entry.item.order
+    return group, entry.workspace, number
+
+
+async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeRecord], bool]:
+    records = []
+    cursor = None
+    for _ in range(CHANGE_PAGES_MAX):
+        reply = await page.read("change.list", workspace, details=True, cursor=cursor)
+        records += reply.changes
+        cursor = reply.next_cursor
+        if not cursor:
+            break
+    return records, bool(cursor)
+
+
+async def _find_task(page: PageRequest, workspace: str, task_id: str) -> Task | None:
+    task: Task | None = None
+    if task_id:
+        with suppress(NotFound):
+            task = await page.read("task.get", workspace, id=task_id)
+    return task

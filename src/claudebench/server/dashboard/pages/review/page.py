@@ -1,0 +1,204 @@
+"""The list of the page Review, and beside it a change, a merge's result or a summary."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from claudebench.server.dashboard.page import PageContent
+from claudebench.server.dashboard.pages.review.diff_view import read_diff
+from claudebench.server.dashboard.pages.review.entries import (
+    list_entries,
+    make_entry,
+    read_entry,
+    read_revision,
+    requested_revision,
+    requested_workspace,
+    review_url,
+)
+from claudebench.work.change import LINE_COMMENT_CODE_MAX, LINE_COMMENT_TEXT_MAX, SeriesRecord
+from claudebench.work.review.items import count_groups
+
+if TYPE_CHECKING:
+    from claudebench.domains.tasks.explanation import TaskExplanation
+    from claudebench.domains.usage.model import UsageRow
+    from claudebench.server.dashboard.page import PageRequest
+    from claudebench.server.dashboard.pages.review.entries import ReviewEntry
+
+ENTRIES_SHOWN = 200  # of each group, because an open page is requested again after every event
+REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovedChanges:
+    """The approved changes of one series, which one button merges. `url` shows the progress and the result."""
+
+    workspace: str
+    series: SeriesRecord
+    entries: list[ReviewEntry]
+    url: str
+
+    @property
+    def params(self) -> dict[str, object]:
+        """The parameters of `change.request_merge`."""
+        return {"changes": [{"id": entry.record.id, "digest": entry.record.digest} for entry in self.entries]}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OpenChange:
+    """The entry that the user is reading.
+
+    Args:
+        revision: the revision with which the page was opened. Decisions are sent with its `digest`.
+        why: why no agent has begun the task, if it is pending.
+        dependants: the ids of the tasks that build on it.
+        rejection: the overall comment of the last rejection.
+        next_url: the next undecided change, or else the summary.
+    """
+
+    entry: ReviewEntry
+    revision: int
+    digest: str
+    series: SeriesRecord
+    usage: UsageRow | None
+    why: TaskExplanation | None
+    dependants: list[str]
+    rejection: str
+    next_url: str
+    refresh_url: str
+    diff_url: str
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the change has other content than when the page was opened."""
+        return self.revision != self.entry.revision or self.entry.record.digest not in {self.digest, ""}
+
+
+async def read_review(page: PageRequest) -> PageContent:
+    """Return `/review?id=`, `/review?merge=` or `/review?summary=1`. By default, the first undecided change is open."""
+    if page.path == "/review/diff":
+        return await read_diff(page)
+    counted, is_cut = await list_entries(page)
+    entries = [entry for entry in counted if entry.item.group != "open"]  # open tasks are counted, but not listed
+    chosen = await _choose_entry(page, entries)
+    values = {
+        "titles": count_groups(entry.item for entry in counted),
+        "entries": entries,
+        "entries_shown": ENTRIES_SHOWN,
+        "is_cut": is_cut,
+        "approvals": await _group_approved(page, entries),
+        "opened": await _open_change(page, chosen, counted) if chosen else None,
+        "merging": await _read_merge(page),
+        "code_max": LINE_COMMENT_CODE_MAX,
+        "text_max": LINE_COMMENT_TEXT_MAX,
+    }
+    return PageContent("review/page.html", "Review", values)
+
+
+async def _choose_entry(page: PageRequest, entries: list[ReviewEntry]) -> ReviewEntry | None:
+    if name := page.query.get("id"):
+        listed_in = [entry.workspace for entry in entries if name in {entry.item.id, entry.record.id}]
+        workspace = listed_in[0] if listed_in and "workspace" not in page.query else requested_workspace(page)
+        return await read_entry(page, workspace, name)
+    first = next((entry for entry in entries if entry.is_undecided), None)
+    if not first or "merge" in page.query or "summary" in page.query:
+        return None
+    return await read_entry(page, first.workspace, first.item.id)
+
+
+async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[ReviewEntry]) -> OpenChange:
+    is_update = "revision" in page.query
+    revision = requested_revision(page, "revision") if is_update else entry.revision
+    digest = page.query.get("digest", "") if is_update else entry.record.digest
+    if revision != entry.record.revision:
+        entry.item.change = await read_revision(page, entry, revision, digest, diff=False) or entry.item.change
+    shown = {"id": entry.item.id, "revision": revision, "digest": digest}
+    is_pending = entry.item.status == "pending"
+    # A narrow window shows the list until the user has chosen a change, also after an update.
+    shows_list = "list" in page.query or "id" not in page.query
+    return OpenChange(
+        entry=entry,
+        revision=revision,
+        digest=digest,
+        series=await _read_series(page, entry.workspace, entry.record.series),
+        usage=await _read_usage(page, entry),
+        why=await page.read("task.why", entry.workspace, id=entry.item.id) if is_pending else None,
+        dependants=_list_dependants(entry, entries),
+        rejection=_find_rejection(entry),
+        next_url=_find_next_url(page, entry, entries),
+        refresh_url=review_url(page, entry.workspace, "/review", **shown, list=1 if shows_list else ""),
+        diff_url=review_url(page, entry.workspace, "/review/diff", **shown),
+    )
+
+
+def _find_next_url(page: PageRequest, current: ReviewEntry, entries: list[ReviewEntry]) -> str:
+    position = next((index for index, entry in enumerate(entries) if entry.key == current.key), 0)
+    for entry in entries[position:] + entries[:position]:
+        if entry.is_undecided and entry.key != current.key:
+            return entry.url
+    return page.url("/review", summary=1)
+
+
+def _list_dependants(entry: ReviewEntry, entries: list[ReviewEntry]) -> list[str]:
+    """Return the tasks that build on a task, directly or through others."""
+    needed_by = defaultdict(list)
+    for other in entries:
+        if other.workspace == entry.workspace and other.task:
+            for dependency in {*other.task.depends_on, *other.record.depends_on}:
+                needed_by[dependency].append(other.item.id)
+    found: dict[str, None] = {}
+    unvisited = [entry.item.id]
+    while unvisited:
+        dependants = needed_by.pop(unvisited.pop(), [])
+        found |= dict.fromkeys(dependants)
+        unvisited += dependants
+    return list(found)
+
+
+def _find_rejection(entry: ReviewEntry) -> str:
+    # The record loses its reason as soon as an agent begins the revision.
+    if entry.task and entry.record.rejected_revision:
+        for comment in reversed(entry.task.comments or []):
+            if comment.text.startswith(REJECTION_PREFIX):
+                return comment.text.removeprefix(REJECTION_PREFIX)
+    return ""
+
+
+async def _read_usage(page: PageRequest, entry: ReviewEntry) -> UsageRow | None:
+    if not entry.task:
+        return None
+    rows: list[UsageRow] = (await page.read("usage.list", entry.workspace, by=["task"], tasks=[entry.task.id])).rows
+    return rows[0] if rows else None
+
+
+async def _read_series(page: PageRequest, workspace: str, name: str) -> SeriesRecord:
+    if not name:
+        return SeriesRecord(name="")
+    return (await page.read("change.list", workspace, series=name, ids=[])).series or SeriesRecord(name=name)
+
+
+async def _group_approved(page: PageRequest, entries: list[ReviewEntry]) -> list[ApprovedChanges]:
+    by_series = defaultdict(list)
+    for entry in entries:
+        if entry.is_approved:
+            by_series[entry.workspace, entry.record.series].append(entry)
+    groups = []
+    for (workspace, name), approved in by_series.items():
+        url = review_url(page, workspace, merge=" ".join(entry.item.id for entry in approved))
+        groups.append(ApprovedChanges(workspace, await _read_series(page, workspace, name), approved, url))
+    return groups
+
+
+async def _read_merge(page: PageRequest) -> ApprovedChanges | None:
+    """Return the changes of the merge in the URL as they are now. Merged ones are no longer in the list."""
+    ids = page.query.get("merge", "").split()
+    if not ids:
+        return None
+    workspace = requested_workspace(page)
+    records = (await page.read("change.list", workspace, ids=ids)).changes
+    if not records:
+        return None
+    series = await _read_series(page, workspace, records[0].series)
+    entries = [make_entry(page, workspace, None, record) for record in records]
+    return ApprovedChanges(workspace, series, entries, review_url(page, workspace, merge=" ".join(ids)))
