@@ -49,6 +49,7 @@ class AgentProgram(Program):
         self._preset = PRESETS[agent]
         self._is_custom = is_custom
         self.has_hooks = not is_custom  # a custom command need not begin a session
+        self.reads_prompt = not is_custom
         self.model = ""
         self.choice = None if is_custom else AgentChoice(KNOWN_AGENTS[agent].program)
 

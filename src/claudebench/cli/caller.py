@@ -5,7 +5,9 @@ from __future__ import annotations
 import getpass
 import os
 import re
+from contextlib import suppress
 from functools import cache
+from pathlib import PurePath
 from typing import TYPE_CHECKING
 
 from claudebench.cli.output import format_cell, print_note
@@ -14,6 +16,9 @@ from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+SUPERVISOR = "claudebench/work/programs/supervisor.py"  # the parent of everything that a worker runs
+AGENT_VARIABLES = ("CODEX_THREAD_ID", "COPILOT_CLI", "GEMINI_CLI", "OPENCODE")
 
 
 @cache
@@ -52,6 +57,31 @@ def author_name() -> str:
     """Return the author name for a comment or message that is written outside an agent session."""
     # A worker sets this variable for its program, which must not write under the user's name.
     return "worker" if os.environ.get("CLAUDEBENCH_TASK") else current_user_name()
+
+
+def is_run_by_program(*, is_server_remote: bool) -> bool:
+    """Return whether an agent, or a worker's program, setup or check, has started this process.
+
+    A server on this machine recognises agents by their processes. For a remote one, their names must do.
+    """
+    import psutil
+
+    from claudebench.known_agents import KNOWN_AGENTS
+
+    if os.environ.get("CLAUDEBENCH_TASK"):
+        return True
+    if is_server_remote and any(map(os.environ.get, AGENT_VARIABLES)):
+        return True
+    agents = {agent.program for agent in KNOWN_AGENTS.values()} if is_server_remote else set()
+    for process in psutil.Process().parents():
+        with suppress(psutil.Error, OSError):
+            words = process.cmdline()
+            is_supervisor = any(word.endswith(SUPERVISOR) for word in words)
+            if is_supervisor and os.getsid(process.pid) == process.pid:  # `lock run` stays in the user's session
+                return True
+            if any(PurePath(word).stem in agents for word in words[:2]):  # the first word can be an interpreter
+                return True
+    return False
 
 
 def current_user_name() -> str:

@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 
 import click
 
-from claudebench.cli.caller import current_user_name, current_workspace
+from claudebench.cli.caller import current_user_name, current_workspace, is_run_by_program
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
 from claudebench.client.address import check_server_user, read_token_file
@@ -346,6 +346,15 @@ def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str
             raise
     client.add_headers(_user_headers(client.workspace))
     return client.call(method, metadata, **params)
+
+
+def call_as_author(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
+    """Send a comment or a message. If the user has typed it, their personal token makes it an instruction."""
+    is_server_remote = find_membership(client.url) is not None
+    if os.environ.get(SESSION_VARIABLE) or is_run_by_program(is_server_remote=is_server_remote):
+        return call_in_session(client, method, metadata, params | {"relayed": True})
+    user_client = client._find_user_client()  # noqa: SLF001 - of this module
+    return call_in_session(user_client or client, method, metadata, params)
 
 
 def _agent_headers() -> dict[str, str]:

@@ -72,6 +72,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         message: the commit message that the agent has written; '' if it has written none.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
+        instructions_read: the number of the user's newest instruction that the conversation is known to have read.
         feedback: why the change came back; empty if it has not.
         findings: the fingerprints of the secrets and huge files that were last reported to the agent.
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
@@ -90,6 +91,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     message: str = ""
     request: str = ""
     rejections: int = 0
+    instructions_read: int = 0
     feedback: Feedback = {}
     findings: list[str] = []
     failures: int = 0

@@ -28,6 +28,7 @@ async def test_people_and_agents_read_the_comments_of_each_other(asking: RawClie
 
     comments = (await asking.call("task.get", id="t-1"))["comments"]
     assert taken["earlierWork"] == "ada: The cause is in auth.py\n    claude-9: delete it"
+    assert made.pop("hint").startswith("The comment is saved")
     assert comments[0] == made
     assert [(each["by"], each["text"]) for each in comments[1:]] == [
         (session.name, "the token is read twice"),

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 class ConversingProgram(Program):
     """A program that receives `$PROMPT` and `$CONVERSATION`, and prints `conversation ID` as its first line."""
 
+    reads_prompt = True
+
     def launch(self, assignment: Assignment) -> Launch:
         """Resume the conversation, or begin one."""
         variables = {"PROMPT": assignment.prompt, "CONVERSATION": assignment.conversation or secrets.token_hex(4)}

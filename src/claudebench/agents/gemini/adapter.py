@@ -24,6 +24,9 @@ EVENTS = {"AfterTool": "PostToolUse", "BeforeAgent": "UserPromptSubmit", "AfterA
 SESSIONS_MAX = 1_000
 _pending_warnings: dict[str, list[str]] = {}
 """What the model of each session reads after its call, because Gemini accepts no context before a call."""
+SUBAGENT_TOOL = "invoke_agent"
+_running_subagents: dict[str, int] = {}
+"""How many subagents each session is waiting for. Their events look like the session's own."""
 
 
 def identify(event: Json) -> SessionClues:
@@ -36,9 +39,27 @@ def read(event: Json, sender: HookSender) -> HookCall:
     origin = event.get("mcp_context")
     if isinstance(origin, dict):  # the rules of the guard use these names for the tools of MCP servers
         event = {**event, "tool_name": f"mcp__{origin.get('server_name')}__{origin.get('tool_name')}"}
+    subagents = _count_subagents(event)
     if name == "BeforeTool":
         return read_tool_call(event, AGENT, sender, can_ask=sender.host_and_query.endswith(TERMINAL), dialog="after")
-    return read_event(EVENTS.get(name, name), event, AGENT)
+    call = read_event(EVENTS.get(name, name), event, AGENT)
+    if subagents and call.command == "hook.post_tool":
+        call.params["mayBeSubagent"] = True
+    return call
+
+
+def _count_subagents(event: Json) -> int:
+    """Return how many subagents of the session are running after this event."""
+    session = str(event.get("session_id"))
+    name = event["hook_event_name"]
+    count = _running_subagents.pop(session, 0)
+    if name not in {"BeforeTool", "AfterTool"}:  # a denied or aborted call reports no end
+        return 0
+    if event.get("tool_name") == SUBAGENT_TOOL:
+        count = count + 1 if name == "BeforeTool" else max(count - 1, 0)
+    if count and len(_running_subagents) < SESSIONS_MAX:
+        _running_subagents[session] = count
+    return count
 
 
 def answer(event: Json, result: Json) -> Json:

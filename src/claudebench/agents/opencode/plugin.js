@@ -201,6 +201,7 @@ async function server({ client, directory }) {
     "tool.execute.after": async ({ tool, sessionID, callID, args }, output) => {
       const text = await bench.afterTool(sessionID, callID, tool, args, output?.output, output?.metadata)
       if (text && typeof output?.output === "string") output.output += `\n\n${text}`
+      else if (text) output?.content?.push({ type: "text", text }) // the result of an MCP tool
     },
 
     "chat.message": async ({ sessionID }, { message, parts }) => {

@@ -15,6 +15,7 @@ from claudebench.cli.parsing.options import example, with_client, with_creating_
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import count_noun
 from claudebench.machine.caller_name import describe_caller
+from claudebench.work.instructions import describe_delivery
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -243,7 +244,8 @@ def print_task(task: dict[str, Any]) -> None:
     if work := _read_work(task):
         output.print_text(f"\nSummary:\n{work['summary']}")
     for comment in task.get("comments", ()):
-        output.print_text(f"\n{comment['by']}, {comment['at']}:\n{comment['text']}")
+        delivery = describe_delivery(comment.get("delivered"))
+        output.print_text(f"\n{comment['by']}, {comment['at']}{delivery}:\n{comment['text']}")
     if task["status"] == "pending" and sys.stdout.isatty():
         output.print_note(f"To see why it does not run: claudebench task why {task['id']}")
 
@@ -306,6 +308,8 @@ def print_taken(answer: dict[str, Any]) -> None:
     output.print_text(f"{answer['id']}  {answer['text']}")
     if "description" in answer:
         output.print_text(f"\n{answer['description']}")
+    if "instructions" in answer:
+        output.print_text(f"\n{answer['instructions']}")
     if "earlierWork" in answer:
         output.print_text(f"\nEarlier work on it:\n{answer['earlierWork']}")
     output.print_note("When you have done it: claudebench task finish completed SUMMARY")
@@ -405,12 +409,13 @@ add_commands(
         name="comment",
         command="task.comment",
         request_type="claudebench.domains.tasks.comments:TaskCommentRequest",
-        help="Comment on a task. The agent that works on it reads the comment after its next tool call.",
+        help="Comment on a task. Its agent gets the comment as your instruction, before the change lands.",
         example='claudebench task comment t-1 "The draft is in docs/"',
         arguments=("id", "text"),
         joins_words=True,
-        hidden=("instanceId", "by"),
-        in_session=True,
+        hidden=("instanceId", "by", "relayed"),
+        may_instruct=True,
+        show=lambda comment: output.print_text(comment["hint"]),
         defaults=lambda: {"instanceId": author_name()},
     ),
     RequestCommand(

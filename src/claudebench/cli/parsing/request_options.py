@@ -72,6 +72,7 @@ class RequestCommand:
         show: Prints the reply.
         is_failure: Returns whether a successful reply must still exit with 1.
         in_session: Whether to call the command as the agent session whose shell runs it.
+        may_instruct: Whether the command sends a text that is an instruction if the user has typed it.
         for_worker: The server command that a worker's program calls instead, with its task's id and epoch.
         names_agent: The field that holds an agent's name. That agent's workspace becomes the default.
         defaults: Returns values for fields that the user did not set.
@@ -93,6 +94,7 @@ class RequestCommand:
     show: Callable[[Any], None] = output.print_fields
     is_failure: Callable[[Any], bool] = lambda _: False
     in_session: bool = False
+    may_instruct: bool = False
     for_worker: str = ""
     names_agent: str = ""
     defaults: Callable[[], dict[str, Any]] = dict
@@ -300,12 +302,14 @@ def _run_command(command: RequestCommand, fields: list[RequestField], /, **value
 
 def _call(client: TerminalClient, command: RequestCommand, metadata: dict[str, Any], params: dict[str, Any]) -> Any:
     """Call the server as a worker's program, as an agent session, or directly, as the command declares."""
-    from claudebench.cli.client import SESSION_VARIABLE, call_in_session
+    from claudebench.cli.client import SESSION_VARIABLE, call_as_author, call_in_session
 
     worker_task_id = os.environ.get("CLAUDEBENCH_TASK")
     if command.for_worker and worker_task_id and params.get("id", worker_task_id) == worker_task_id:
         epoch = parse_value(os.environ.get("CLAUDEBENCH_EPOCH") or "null")
         return client.call(command.for_worker, metadata, **params | {"id": worker_task_id, "epoch": epoch})
+    if command.may_instruct:
+        return call_as_author(client, command.command, metadata, params)
     if command.in_session:
         return call_in_session(client, command.command, metadata, params)
     session = os.environ.get(SESSION_VARIABLE)

@@ -17,19 +17,19 @@ from claudebench.client.generated.types import (
     ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
     Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, ExecutorLease,
     FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health,
-    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, LeaderResult, LeaseAnswer,
-    LeaseList, LimitPage, LineComment, LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity,
-    PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity, RecordStatus, RecordStep,
-    RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult,
-    ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule, ScheduleDeleteResult,
-    ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord, SessionContext,
-    SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys, StateWritten,
-    SwitchSteps, SwitchoverResult, TakenTask, Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment,
-    TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview,
-    TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff,
-    UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult,
-    WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult,
-    WebhookTestResult, WorkspaceNames, WorkspaceState,
+    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress,
+    LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment, LockList, LockState, LossReview, MemberList, Metrics,
+    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity,
+    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
+    ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule,
+    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord,
+    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
+    StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
+    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
+    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
+    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -69,6 +69,16 @@ class AsyncAgentCommands(AsyncCommandGroup):
         return await self._run(
             "agent.set_report", FinishedTask, options, outcome=outcome, summary=summary, id=id, parts=parts,
             epoch=epoch,
+        )
+
+    async def track_instructions(
+        self, task_id: str, epoch: int, step: Literal["check", "close", "end", "start"], *, number: int | None = None,
+        code: str | None = None, **options: Unpack[CallOptions],
+    ) -> InstructionProgress:
+        """Record which instructions a worker's agent has. `change.confirm` then refuses work that lacks one."""
+        return await self._run(
+            "agent.track_instructions", InstructionProgress, options, taskId=task_id, epoch=epoch, step=step,
+            number=number, code=code,
         )
 
 
@@ -515,14 +525,16 @@ class AsyncHookCommands(AsyncCommandGroup):
         )
 
     async def post_tool(
-        self, tool: str, result: Any, *, goes_on: bool | None = None, params: Any = None, ran_ms: float | None = None,
-        session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
-        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+        self, tool: str, result: Any, *, may_be_subagent: bool | None = None, goes_on: bool | None = None,
+        params: Any = None, ran_ms: float | None = None, session_id: str | None = None, instance_id: str | None = None,
+        cwd: str | None = None, agent: str | None = None, tool_use_id: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> RecordedToolUse:
         """Record that a tool call has ended, and return messages that others sent to the session."""
         return await self._run(
-            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, goesOn=goes_on, params=params,
-            ranMs=ran_ms, sessionId=session_id, instanceId=instance_id, cwd=cwd, agent=agent, toolUseId=tool_use_id,
+            "hook.post_tool", RecordedToolUse, options, tool=tool, result=result, mayBeSubagent=may_be_subagent,
+            goesOn=goes_on, params=params, ranMs=ran_ms, sessionId=session_id, instanceId=instance_id, cwd=cwd,
+            agent=agent, toolUseId=tool_use_id,
         )
 
     async def pre_tool(
@@ -581,6 +593,16 @@ class AsyncHookCommands(AsyncCommandGroup):
         return await self._run(
             "hook.subagent_end", EndedSession, options, sessionId=session_id, instanceId=instance_id, cwd=cwd,
             agent=agent, toolUseId=tool_use_id,
+        )
+
+    async def take_instructions(
+        self, *, session_id: str | None = None, instance_id: str | None = None, cwd: str | None = None,
+        agent: str | None = None, tool_use_id: str | None = None, **options: Unpack[CallOptions],
+    ) -> TakenInstructions:
+        """Return the user's instructions that a session has not received. The other hooks call this when one waits."""
+        return await self._run(
+            "hook.take_instructions", TakenInstructions, options, sessionId=session_id, instanceId=instance_id,
+            cwd=cwd, agent=agent, toolUseId=tool_use_id,
         )
 
     async def todo_change(
@@ -942,11 +964,12 @@ class AsyncSessionCommands(AsyncCommandGroup):
 
     async def send_message(
         self, to: str, text: str, *, instance_id: str | None = None, by: str | None = None,
-        **options: Unpack[CallOptions],
+        relayed: bool | None = None, **options: Unpack[CallOptions],
     ) -> DeliveredMessage:
         """Send a message to an agent session. It is also a comment on the task of the session."""
         return await self._run(
             "session.send_message", DeliveredMessage, options, to=to, text=text, instanceId=instance_id, by=by,
+            relayed=relayed,
         )
 
     async def timeline(
@@ -1097,10 +1120,12 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def comment(
         self, id: str, text: str, *, instance_id: str | None = None, by: str | None = None,
-        **options: Unpack[CallOptions],
+        relayed: bool | None = None, **options: Unpack[CallOptions],
     ) -> TaskComment:
-        """Comment on a task. A task keeps its newest 100 comments."""
-        return await self._run("task.comment", TaskComment, options, id=id, text=text, instanceId=instance_id, by=by)
+        """Comment on a task. A task keeps 100 comments: its newest 50 instructions, and the newest others."""
+        return await self._run(
+            "task.comment", TaskComment, options, id=id, text=text, instanceId=instance_id, by=by, relayed=relayed,
+        )
 
     async def complete(
         self, id: str, *, instance_id: str | None = None, epoch: int | None = None, result: Any = None,

@@ -1046,6 +1046,13 @@ class Instances(ApiType, kw_only=True):
     instances: list[Instance]
 
 
+class InstructionProgress(ApiType, kw_only=True):
+    """The newest instruction that a task's work takes into account, and whether the task has a newer one."""
+
+    read: int
+    has_unread: bool
+
+
 class ItemFailure(ApiType, kw_only=True):
     """The error of an item, whose number in the batch is `index`, from 0.
 
@@ -1218,6 +1225,8 @@ class MemoryItem(ApiType, kw_only=True):
     kind: str
     text: str
     ago_ms: int
+    delivered: bool | None = None
+    """For an instruction: whether the agent has it"""
 
 
 class Metrics(ApiType, kw_only=True):
@@ -1976,6 +1985,12 @@ class SwitchoverResult(ApiType, kw_only=True):
     reason: str | None = None
 
 
+class TakenInstructions(ApiType, kw_only=True):
+    """Instructions as text for the model, '' for none."""
+
+    context: str
+
+
 class TakenTask(ApiType, kw_only=True):
     """The task that you work on now. Without `id`, there was none to take."""
 
@@ -1985,6 +2000,8 @@ class TakenTask(ApiType, kw_only=True):
     """Details of the work"""
     earlier_work: str = ""
     """Comments on the task, and what its former agent touched"""
+    instructions: str = ""
+    """What the task's user has added"""
     hint: str
     """The next step"""
 
@@ -2114,6 +2131,10 @@ class TaskComment(ApiType, kw_only=True):
     """Whether the task's user sent it in person"""
     delivered: bool | None = None
     """Whether an agent has received the instruction"""
+    number: int | None = None
+    """The instruction's place among the task's, from 1"""
+    hint: str | None = None
+    """In the reply to its author: who will read it"""
 
 
 class TaskCounts(ApiType, kw_only=True):
@@ -2275,6 +2296,10 @@ class TaskQuestion(ApiType, kw_only=True):
     """Whether the task's user sent it in person"""
     delivered: bool | None = None
     """Whether an agent has received the instruction"""
+    number: int | None = None
+    """The instruction's place among the task's, from 1"""
+    hint: str | None = None
+    """In the reply to its author: who will read it"""
     kind: str
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
     user works on the task

@@ -102,13 +102,17 @@ end
 
 local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREAD_MAX end
 
+local function add_to_inbox(i, entry)
+  redis.call('RPUSH', k_unread(i), entry)
+  redis.call('PEXPIRE', k_unread(i), UNREAD_KEPT_MS)
+end
+
 -- Queues a message for session i. Returns false if i is the author, is not a session, or has too many unread messages.
 -- `by` is '' for the server, `text` is a JSON string, and `n` is the task that the message is about, or nil.
 local function send_message(i, by, n, text)
   if i == by or redis.call('EXISTS', k_session(i)) == 0 or has_unread_max(i) then return false end
   local about = n and '"task":"t-' .. n .. '",' or ''
-  redis.call('RPUSH', k_unread(i), '{"at":' .. string.format('%d', now_ms) .. ',"kind":"received",'
+  add_to_inbox(i, '{"at":' .. string.format('%d', now_ms) .. ',"kind":"received",'
     .. about .. '"by":"' .. by .. '","text":' .. text .. '}')
-  redis.call('PEXPIRE', k_unread(i), UNREAD_KEPT_MS)
   return true
 end

@@ -1,5 +1,5 @@
 -- reopening: resets a finished task, and makes tasks wait again for dependencies that were reopened.
--- uses  task queue dependencies changes event
+-- uses  task queue dependencies changes event instructions
 -- KEYS  task own dead done finished waits stuck dependents
 
 -- Makes task t wait for its uncompleted dependency n, unless it does already. Nobody may hold t.
@@ -52,6 +52,7 @@ local function reopen(t)
   redis.call('ZREM', k_finished, t.n)
   redis.call('SETBIT', k_done, t.n, 0)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
+  reopen_instructions(t)
   t.epoch = next_epoch(t)
   t.status = 'pending'
   t.owner = ''

@@ -166,6 +166,30 @@ local function relabel(t, labels)
 end
 
 local COMMENTS_MAX = 100
+local INSTRUCTIONS_KEPT = 50
+
+-- Returns the number of a stored comment that is an instruction (see instructions.lua), else nil.
+local function instruction_number(comment) return tonumber(string.match(comment, '^{"at":%d+,"number":(%d+)') or '') end
+
+-- Deletes a task's oldest comment, except the newest instructions: no flood of comments may displace them.
+local function delete_oldest_comment(n)
+  local instructions = 0
+  local oldest
+  for _, comment in ipairs(redis.call('LRANGE', k_comments(n), 0, -1)) do
+    local number = instruction_number(comment)
+    if number then instructions = instructions + 1 end
+    if not number or instructions > INSTRUCTIONS_KEPT then oldest = comment end
+  end
+  redis.call('LREM', k_comments(n), -1, oldest)
+end
+
+-- Stores a comment, and returns the event's position. `fields` is JSON that ends with a comma, or ''.
+local function push_comment(n, fields, by, text)
+  local comment = '"by":"' .. by .. '","text":' .. text .. '}'
+  local length = redis.call('LPUSH', k_comments(n), string.format('{"at":%d,', now_ms) .. fields .. comment)
+  if length > COMMENTS_MAX then delete_oldest_comment(n) end
+  return emit('task.commented', 't-' .. n, '{' .. comment)
+end
 
 -- Adds a comment (a JSON string) to task n, and returns the event's position. Above COMMENTS_MAX the oldest comments
 -- are deleted; their events remain. A caller that cannot change the task is a `guest`, whose comment reaches only their
@@ -173,8 +197,5 @@ local COMMENTS_MAX = 100
 local function add_comment(n, by, text, is_question)
   local is_guest = not is_question and refuse_task(load_task(n))
   local guest = is_guest and '"guest":"' .. person(calling_member()) .. '",' or ''
-  local comment = '"by":"' .. by .. '","text":' .. text .. '}'
-  redis.call('LPUSH', k_comments(n), '{"at":' .. string.format('%d', now_ms) .. ',' .. guest .. comment)
-  redis.call('LTRIM', k_comments(n), 0, COMMENTS_MAX - 1)
-  return emit('task.commented', 't-' .. n, '{' .. comment)
+  return push_comment(n, guest, by, text)
 end

@@ -106,6 +106,7 @@ KEYS: dict[str, Key] = {
             "One task. `doc`: its definition (JSON, `text` first). `row`: its state (MessagePack). `result`, `error`, "
             "`description`, `arguments`: JSON; for a pending task, `result` holds its question. `worker`, `since`: "
             "the last session to work on it. `former`: the previous session and when it had the task (MessagePack). "
+            "`instructions`: how far its agent has read the user's instructions (MessagePack). "
             "`agent`: the epoch and session of the agent that a worker started. `progress`, `outputBytes`, "
             "`outputAfter`: its progress and output reports. `halted`: when a halt blocked its agent. `offered`: when "
             "it was last offered to a session. `run`: what its program reported (MessagePack). `inspected`: the epoch "
@@ -173,7 +174,7 @@ KEYS: dict[str, Key] = {
             "unread",
             "unread:{i}",
             "list",
-            "A session's unread messages, oldest first (JSON). At most 20, kept for 7 days.",
+            "A session's unread messages, oldest first (JSON). At most 20, and 40 instructions; kept for 7 days.",
         ),
         Key(
             "todos",

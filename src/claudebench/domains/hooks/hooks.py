@@ -25,7 +25,7 @@ from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
-from claudebench.core.rpc.context import Change, Context
+from claudebench.core.rpc.context import Context
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.tracing import current_span
@@ -43,6 +43,7 @@ from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.secrets.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.guard.secrets.redaction import masked
 from claudebench.undo.snapshots import Snapshots
+from claudebench.work.instructions import without_headings
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -173,7 +174,7 @@ class UnreadMessage(msgspec.Struct):
 
     def __str__(self) -> str:
         about = f", on {self.task}" if self.task else ""
-        text = "\n    ".join(self.text.splitlines())  # indented, so that no line can pass for a server message
+        text = "\n    ".join(without_headings(self.text).splitlines())  # no line may pass for a server message
         return f"- {self.by}{about}: {text}" if self.by else text
 
 
@@ -186,15 +187,23 @@ class HookReports:
 
     connection: Connection
 
-    async def append(self, origin: Origin, type_: str, subject: str, payload: bytes) -> Change[str]:
-        """Append an event, and return the unread messages of the actor as text for its model, '' for none."""
-        position, *unread = await self.connection.change(APPEND, origin, type_, subject, payload)
+    async def append(self, context: Context, request: requests.HookRequest, type_: str, payload: bytes) -> str:
+        """Append an event, and return the session's instructions or messages as text for its model, '' for none."""
+        origin = _origin(context, request)
+        position, is_instructed, *unread = await self.connection.change(
+            APPEND, origin, type_, _subject(request), payload
+        )
+        context.position = position.decode()
         messages = [_decode_message(message) for message in unread]
         # `by` is empty for a notice from ClaudeBench itself.
         lines = [str(message) for message in messages if not message.by]
         if others := [str(message) for message in messages if message.by]:
             lines += [MESSAGES_HEADING, *others, MESSAGES_ANSWER]
-        return Change(position.decode(), "\n".join(lines))
+        may_be_subagent = isinstance(request, requests.PostTool) and request.may_be_subagent
+        if is_instructed and not may_be_subagent:
+            taken = await context.call("hook.take_instructions", instanceId=origin.actor)
+            lines.append(taken.context)
+        return "\n".join(lines)
 
 
 @handler(
@@ -334,8 +343,8 @@ async def post_tool(  # noqa: PLR0917 - the services
         await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))
     if request.goes_on:  # its command continues in the background, so the session must keep its leases
         await context.call("lease.report_turn", step="background")
-    change = await reports.append(_origin(context, request), "hook.tool_used", _subject(request), _encode(payload))
-    return requests.RecordedToolUse(processed=True, context=context.record_change(change))
+    text = await reports.append(context, request, "hook.tool_used", _encode(payload))
+    return requests.RecordedToolUse(processed=True, context=text)
 
 
 @handler("hook.event", right="work", consistency=ORDERED, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
@@ -368,8 +377,8 @@ async def user_prompt(
         await context.call("lease.report_turn", step="begin", turnId=request.turn_id)
     digest = hashlib.sha256(request.prompt.encode()).hexdigest()
     payload = _encode({"sha256": digest, "characters": len(request.prompt)})
-    change = await reports.append(_origin(context, request), "hook.prompted", _subject(request), payload)
-    return requests.UserPromptResult(context=context.record_change(change))
+    text = await reports.append(context, request, "hook.prompted", payload)
+    return requests.UserPromptResult(context=text)
 
 
 COMMANDS = (pre_tool, permission_request, config_change, post_tool, receive_event, user_prompt)

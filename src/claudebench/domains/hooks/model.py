@@ -93,6 +93,7 @@ BackgroundTasks = Annotated[
 class PostTool(HookRequest):
     tool: Tool
     result: Raw
+    may_be_subagent: Annotated[bool, Meta(description="Whether an unnamed subagent may have made the call")] = False
     goes_on: Annotated[bool, Meta(description="Whether the command continues in the background")] = False
     params: Annotated[Any, Meta(description="Parameters of a call that has no id")] = None
     ran_ms: Annotated[float, Meta(description="How long it ran after a dialog was answered; 0 if unknown")] = 0

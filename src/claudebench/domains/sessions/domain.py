@@ -7,7 +7,18 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
-from claudebench.domains.sessions import checked_work, reports, sessions, store, task_store, todos, tools, turns, waking
+from claudebench.domains.sessions import (
+    checked_work,
+    instructions,
+    reports,
+    sessions,
+    store,
+    task_store,
+    todos,
+    tools,
+    turns,
+    waking,
+)
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.sessions.processes import host_id
 from claudebench.domains.sessions.store import SessionStore
@@ -30,6 +41,7 @@ def _services(server: Services) -> Iterable[object]:
         checked_work.WorkInspector(server.connection, checkouts, directory.calls),
         task_store.SessionTaskStore(server.connection, server.settings.priority_aging),
         reports.RunReports(server.connection),
+        instructions.InstructionStore(server.connection),
         todos.TodoStore(server.connection),
         waking.WakeStore(server.connection),
     )
@@ -38,7 +50,7 @@ def _services(server: Services) -> Iterable[object]:
 DOMAIN = Domain(
     name="sessions",
     pattern=Pattern.CENTRALIZED,
-    modules=(sessions, turns, waking, tools, reports, todos, store, task_store, checked_work),
+    modules=(sessions, turns, waking, tools, reports, instructions, todos, store, task_store, checked_work),
     services=_services,
     background=lambda server: {"sessions": server[SessionDirectory].run},
 )

@@ -91,6 +91,7 @@ class MemoryItem(msgspec.Struct, rename="camel"):
     kind: Literal["file", "denied", "written", "received", "task"]
     text: str
     ago_ms: int
+    delivered: Annotated[bool, Meta(description="For an instruction: whether the agent has it")] | UnsetType = UNSET
 
 
 class SessionDetails(msgspec.Struct, rename="camel"):

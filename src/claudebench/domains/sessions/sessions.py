@@ -40,11 +40,12 @@ class _DeniedEntry(msgspec.Struct):
     text: str
 
 
-class _MemoryEntry(msgspec.Struct):
+class _MemoryEntry(msgspec.Struct, rename="camel"):
     text: str
     kind: Literal["file", "denied", "written", "received", "task"] = "written"
     at: int = 0
     by: str = ""
+    is_instruction: bool = False
 
 
 _decode_details = msgspec.json.Decoder(_Details).decode
@@ -73,13 +74,14 @@ async def get(
     request: model.GetSession, context: Context, store: SessionStore, members: Members
 ) -> model.SessionDetails:
     """Return one agent session with its subagents, and the files, denied calls and texts that it remembers."""
-    now_ms, session_id, started_ms, rows, memory = await store.read_one(context.workspace, request.id)
+    now_ms, session_id, started_ms, rows, memory, undelivered = await store.read_one(context.workspace, request.id)
     session, *subagents = (describe_session(context.workspace, now_ms, row, members.own_machine) for row in rows)
+    waiting = [_memory_item(now_ms, _decode_memory(entry), is_delivered=False) for entry in undelivered]
     return model.SessionDetails(
         session=session,
         session_id=session_id.decode(),
         subagents=subagents,
-        memory=[_memory_item(now_ms, _decode_memory(entry)) for entry in memory],
+        memory=waiting + [_memory_item(now_ms, _decode_memory(entry)) for entry in memory],
         started_ms=_age_ms(now_ms, started_ms) if started_ms else UNSET,
     )
 
@@ -134,9 +136,11 @@ async def _end(instance: str, context: Context, sessions: SessionDirectory, reas
     return model.EndedSession(context.record_change(await sessions.end(context.origin(instance), instance, reason)))
 
 
-def _memory_item(now_ms: int, entry: _MemoryEntry) -> model.MemoryItem:
+def _memory_item(now_ms: int, entry: _MemoryEntry, *, is_delivered: bool = True) -> model.MemoryItem:
     text = f"{entry.by}: {entry.text}" if entry.by else entry.text
-    return model.MemoryItem(entry.kind, text, _age_ms(now_ms, entry.at))
+    return model.MemoryItem(
+        entry.kind, text, _age_ms(now_ms, entry.at), is_delivered if entry.is_instruction else UNSET
+    )
 
 
 def describe_session(workspace: str, now_ms: int, row: list[Any], own_machine: str = "") -> model.SessionInfo:

@@ -12,6 +12,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.domains.tasks.model import QUEUE_MAX, NewTask, Task
 from claudebench.domains.tasks.stored_task import StoredTask, pack_tasks, read_task
 from claudebench.errors import quote_name, quote_text
+from claudebench.work.instructions import frame_instruction, without_headings
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -60,17 +61,20 @@ class Handover(NamedTuple):
     description: str = ""
     former_directory: str = ""
     is_repeated: bool = False
+    instructions: str = ""
 
 
 class WrittenText(NamedTuple):
     """The destination of a comment or message: its task (0 for none), and the session that reads it ('' for none).
 
-    `reader_state` is `working` or `idle`, or '' if the session has sent no hook yet.
+    `reader_state` is `working` or `idle`, or '' if the session has sent no hook yet. An instruction on a task has
+    an `outlook` for `describe_outlook` instead of a reader.
     """
 
     task: int
     reader: str
     reader_state: str
+    outlook: str = ""
 
 
 class SessionWork(NamedTuple):
@@ -109,7 +113,7 @@ class SessionTaskStore:
         if not number:
             return Change(position.decode(), NoFreeTask(*fields))
         # The first six fields are the task. `sessions` has the details of its former holder and of this session.
-        comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated = fields[6:]
+        comments, former, began_ms, ended_ms, memory, description, *sessions, is_repeated, instructions = fields[6:]
         former_directory, directory = (_decode_place(details or b"{}").directory for details in sessions)
         handover = Handover(
             read_task(number, StoredTask(*fields[:6])),
@@ -121,6 +125,7 @@ class SessionTaskStore:
             description=msgspec.json.decode(description) if description else "",
             former_directory="" if _is_same_tree(former_directory, directory) else former_directory,
             is_repeated=bool(is_repeated),
+            instructions="\n".join(frame_rows(instructions)),
         )
         return Change(position.decode(), handover)
 
@@ -145,10 +150,12 @@ class SessionTaskStore:
         )
         return Change(position.decode(), WrittenText(number, reader.decode(), (state or b"").decode()))
 
-    async def send(self, origin: Origin, to: str, by: str, text: str) -> Change[WrittenText]:
+    async def send(self, origin: Origin, to: str, by: str, text: str, *, is_relayed: bool) -> Change[WrittenText]:
         """Send a user's message to the session `to`, and write it on its task."""
-        position, number, reader, state = await self.connection.change(SEND, origin, to, by, _encode(text))
-        return Change(position.decode(), WrittenText(number, reader.decode(), state.decode()))
+        position, number, reader, state, outlook = await self.connection.change(
+            SEND, origin, to, by, _encode(text), int(is_relayed)
+        )
+        return Change(position.decode(), WrittenText(number, reader.decode(), state.decode(), outlook.decode()))
 
     async def overview(self, workspace: str, statuses: str, limit: int) -> tuple[int, list[tuple[Task, str]]]:
         """Return the number of tasks with these statuses, and the first `limit` of each with what its holder does.
@@ -210,6 +217,14 @@ class MemoryEntry(msgspec.Struct):
 _decode_memory = msgspec.json.Decoder(MemoryEntry).decode
 
 
+def frame_rows(rows: Iterable[Sequence[bytes]]) -> list[str]:
+    """Return each instruction of `instruction_rows` (scripts/lib/session.lua) as text for a model."""
+    return [
+        frame_instruction(_decode_memory(comment).text, code.decode(), colleague.decode())
+        for comment, code, colleague in rows
+    ]
+
+
 def earlier_work(handover: Handover) -> str:
     """Return the comments on a task, and what its former session touched while it had the task."""
     comments = (f"{comment.by}: {comment}" for comment in map(_decode_memory, handover.comments))
@@ -259,7 +274,7 @@ def join_lines(lines: Iterable[str]) -> str:
     """
     packet = ""
     for text in lines:
-        line = "\n    ".join(text.splitlines())
+        line = "\n    ".join(without_headings(text).splitlines())
         if len(packet) + len(line) >= PACKET_CHARACTERS:
             break
         packet += f"{line}\n"

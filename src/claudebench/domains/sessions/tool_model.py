@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.rpc.envelope import InstanceId
-from claudebench.domains.tasks.model import NewTask, Status, TaskId
+from claudebench.domains.tasks.model import NewTask, Relayed, Status, TaskId
 
 COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
@@ -92,6 +92,7 @@ class TakenTask(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True
     text: str = ""
     description: Annotated[str, Meta(description="Details of the work")] = ""
     earlier_work: Annotated[str, Meta(description="Comments on the task, and what its former agent touched")] = ""
+    instructions: Annotated[str, Meta(description="What the task's user has added")] = ""
     hint: Hint
 
     def __str__(self) -> str:
@@ -101,7 +102,7 @@ class TakenTask(msgspec.Struct, rename="camel", omit_defaults=True, kw_only=True
             else ""
         )
         task = f"{self.id}: {self.text}" if self.id else ""
-        return "\n\n".join(filter(None, (task, self.description, earlier, self.hint)))
+        return "\n\n".join(filter(None, (task, self.description, self.instructions, earlier, self.hint)))
 
 
 class AddedTasks(msgspec.Struct):
@@ -196,6 +197,7 @@ class SendMessageRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=T
     text: Annotated[str, Meta(min_length=1, max_length=COMMENT_MAX, description="What the agent should know")]
     instance_id: Annotated[InstanceId | None, Meta(description="Your instance, if you are no agent session")] = None
     by: Annotated[str | None, Meta(description="Ignored, because the server establishes the author")] = None
+    relayed: Relayed = False
 
 
 class DeliveredMessage(msgspec.Struct):

@@ -25,10 +25,11 @@ from claudebench.domains.sessions.checked_work import WorkInspector
 from claudebench.domains.sessions.reports import RunReports
 from claudebench.domains.sessions.store import SessionStore
 from claudebench.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
-from claudebench.domains.tasks.model import check_order, task_number
+from claudebench.domains.tasks.model import check_order, describe_outlook, task_number
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized, quote_name
 from claudebench.guard.secrets.redaction import masked
 from claudebench.identity import member_of
+from claudebench.work.instructions import without_headings
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -86,7 +87,7 @@ class MessageWritten(EventPayload):
 
 
 class MessagesRead(EventPayload):
-    """The number of messages that the session received with the reply to a hook."""
+    """The number of messages that the session received with the reply to a hook, or with its prompt."""
 
     count: int
 
@@ -99,7 +100,7 @@ class TaskOffered(EventPayload):
 
 EVENTS = (
     EventType("session.message_written", "an agent session wrote a message that is on no task", MessageWritten),
-    EventType("session.messages_read", "an agent session read messages of others", MessagesRead),
+    EventType("session.messages_read", "an agent session received messages or instructions", MessagesRead),
     EventType("session.task_offered", "a session that works through the list was offered a task", TaskOffered),
 )
 
@@ -140,8 +141,9 @@ async def next_task(
         return tool_model.TakenTask(hint=_explain_no_free_task(taken))
     return tool_model.TakenTask(
         id=taken.task.id,
-        text=taken.task.text,
-        description=taken.description,
+        text=without_headings(taken.task.text),
+        description=without_headings(taken.description),
+        instructions=taken.instructions,
         earlier_work=earlier_work(taken),
         hint=REPEATED_HINT if taken.is_repeated else FINISH_HINT,
     )
@@ -350,7 +352,10 @@ async def send_message(
     _check_reader(request.to, context)
     origin = context.origin(context.metadata.instance_id or request.instance_id or "")
     by = context.identity.name_author(origin.actor)
-    written = context.record_change(await tasks.send(origin, request.to, by, masked(request.text)))
+    sent = await tasks.send(origin, request.to, by, masked(request.text), is_relayed=request.relayed)
+    written = context.record_change(sent)
+    if written.outlook:
+        return tool_model.DeliveredMessage(describe_outlook(f"t-{written.task}", written.outlook, is_instruction=True))
     if not written.reader:
         return tool_model.DeliveredMessage(
             f"{request.to} reads no messages, so the text is only a comment on t-{written.task}."

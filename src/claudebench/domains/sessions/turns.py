@@ -15,6 +15,7 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.domains.hooks.model import BackgroundTasks, HookRequest, TurnId
+from claudebench.domains.sessions.instructions import InstructionStore
 from claudebench.domains.sessions.task_store import SessionTaskStore, describe_tasks, describe_work, join_lines
 from claudebench.domains.sessions.tool_model import FOR_WORKER
 from claudebench.domains.tasks.model import TaskComment, TaskId, task_number
@@ -55,8 +56,13 @@ class TaskOffer(msgspec.Struct):
 
 
 @handler("hook.session_start", right="work", changes=False, transports=HOOK_TRANSPORTS, policy=UNLIMITED)
-async def session_start(
-    request: SessionStart, context: Context, tasks: SessionTaskStore, halts: Halts, snapshots: Snapshots
+async def session_start(  # noqa: PLR0917 - the services
+    request: SessionStart,
+    context: Context,
+    tasks: SessionTaskStore,
+    halts: Halts,
+    snapshots: Snapshots,
+    instructions: InstructionStore,
 ) -> SessionContext:
     """Return what a session did before its context was compacted, or before it was resumed."""
     instance = request.instance_id or context.metadata.instance_id
@@ -76,6 +82,8 @@ async def session_start(
         text = f"Every tool call is denied now: {halt.notice}. Tell the user, and call no tool.\n{text}".rstrip()
     if request.worker_task:
         text = f"{await _describe_worker_task(request.worker_task, context)}\n{text}".rstrip()
+    if request.source in {"compact", "clear"}:
+        text = f"{await instructions.write_reminder(context, instance)}\n{text}".strip()
     return SessionContext(text)
 
 
@@ -94,12 +102,17 @@ async def stop(
 ) -> TaskOffer:
     """Offer the next free task to a session that works through the list. An offer that it ignores is the last one.
 
-    Without an offer, the turn has ended, which frees the files of a session without a task.
+    An unread instruction comes first, and also continues the turn. Otherwise the turn has ended, which frees the files
+    of a session without a task.
     """
     instance = request.instance_id or context.metadata.instance_id
     snapshots.end(context.workspace, instance)  # close the undo records of calls that never reported their end
     may_continue = instance and not halts.find(context.workspace, context.identity.member)
     may_offer = may_continue and not (await halts.check_budgets(context.call)).reached
+    if may_offer:
+        taken = await context.call("hook.take_instructions", instanceId=instance)
+        if taken.context:
+            return TaskOffer(taken.context)
     origin = context.origin(instance)
     task = context.record_change(await tasks.offer(origin, request.turn_id or "")) if may_offer else None
     if not task:

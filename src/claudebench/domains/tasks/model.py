@@ -431,6 +431,34 @@ class TaskComment(msgspec.Struct, rename="camel"):
     guest: Annotated[str, Meta(description="A colleague who wrote it; only their agents get it")] | UnsetType = UNSET
     is_instruction: Annotated[bool, Meta(description="Whether the task's user sent it in person")] | UnsetType = UNSET
     delivered: Annotated[bool, Meta(description="Whether an agent has received the instruction")] | UnsetType = UNSET
+    number: Annotated[int, Meta(description="The instruction's place among the task's, from 1")] | UnsetType = UNSET
+    hint: Annotated[str, Meta(description="In the reply to its author: who will read it")] | UnsetType = UNSET
+
+
+Relayed = Annotated[bool, Meta(description="Whether a program wrote the text. It is then never an instruction")]
+NO_READER = {
+    "landed": "The change of {0} has landed, so no agent will read this. "
+    'To have it revised: claudebench review reject {0} "REASON"',
+    "completed": "{0} is completed, so no agent will read this. Create a new task for it.",
+    "split": "{0} was split, so no agent will read this. Comment on its parts instead.",
+    "stopped": "{0} has ended, so no agent will read this unless you retry it: claudebench task retry {0}",
+}
+OUTLOOKS = NO_READER | {
+    "waiting": "The next agent that starts on {0} gets your instruction.",
+    "asking": "{0} waits for your answer. Its agent gets your instruction after: claudebench task answer {0} TEXT",
+    "working": "The agent of {0} gets your instruction after its next tool call.",
+    "idle": "The agent of {0} is idle, and gets your instruction with its next prompt.",
+    "in round": "The agent of {0} gets your instruction after its next tool call, or in another round. "
+    "The change does not land before that.",
+    "queued": "The change of {0} goes back to its agent with your instruction before it lands.",
+}
+
+
+def describe_outlook(task_id: str, outlook: str, *, is_instruction: bool) -> str:
+    """Return what will happen to a new comment. `outlook` is from core/ledger/instructions.lua."""
+    if is_instruction or outlook in NO_READER:
+        return OUTLOOKS[outlook].format(task_id)
+    return f"The comment is saved on {task_id}. Only comments that the task's user sends in person are instructions."
 
 
 class TaskQuestion(TaskComment, kw_only=True):
@@ -517,8 +545,9 @@ class Task(msgspec.Struct, rename="camel", kw_only=True):
     traceparent: str | UnsetType = UNSET
 
     def comments_for(self, member: str) -> list[TaskComment]:
-        """Return the comments that this member's agents receive. A guest's comment goes only to the guest's agents."""
-        return [comment for comment in self.comments or () if comment.guest in {UNSET, member or OWNER}]
+        """Return the ordinary comments for this member's agents. A guest's comment goes only to the guest's agents."""
+        ordinary = (comment for comment in self.comments or () if not comment.is_instruction)
+        return [comment for comment in ordinary if comment.guest in {UNSET, member or OWNER}]
 
 
 class TaskPage(msgspec.Struct, rename="camel"):

@@ -120,6 +120,8 @@ class StoredComment(msgspec.Struct):
     text: str
     kind: QuestionKind = "question"  # of a question
     guest: str | UnsetType = UNSET
+    number: int | UnsetType = UNSET  # of an instruction
+    delivered: bool | UnsetType = UNSET
 
 
 decode_state = msgspec.msgpack.Decoder(TaskState).decode
@@ -234,7 +236,18 @@ def read_question(stored: bytes) -> TaskQuestion:
 
 def _read_comments(newest_first: Sequence[bytes]) -> list[TaskComment]:
     comments = map(_decode_comment, reversed(newest_first))
-    return [TaskComment(comment.text, comment.by, iso(comment.at), comment.guest) for comment in comments]
+    return [
+        TaskComment(
+            comment.text,
+            comment.by,
+            iso(comment.at),
+            comment.guest,
+            is_instruction=bool(comment.number) or UNSET,
+            delivered=comment.delivered,
+            number=comment.number,
+        )
+        for comment in comments
+    ]
 
 
 def _read_progress(stored: bytes, epoch: int) -> TaskProgress | UnsetType:

@@ -44,8 +44,8 @@ class LandingVerdict(NamedTuple):
     """The merge queue's answer to a submission.
 
     `overtaken` means that the revision passes on its own base, but not with newer work. `withdrawn` means that it is
-    no longer wanted, because its task has ended or has another worker. With `may_be_overtaken`, the check has failed,
-    but was not tried on the revision's own base.
+    no longer wanted, because its task has ended, or has another worker or an unread instruction. With
+    `may_be_overtaken`, the check has failed, but was not tried on the revision's own base.
     """
 
     kind: Literal["landed", "unchanged", "conflict", "overtaken", "check failed", "push refused", "withdrawn"]

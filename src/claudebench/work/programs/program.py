@@ -102,6 +102,8 @@ class Program:
     """The coding agent that it is, if any."""
     choice: AgentChoice | None = None
     """The agent and model by which a task can choose it. A command of the user has none."""
+    reads_prompt = False
+    """Whether it passes `Assignment.prompt` to a model."""
     has_hooks = False
     """Whether the server must receive hooks from each of its runs."""
 

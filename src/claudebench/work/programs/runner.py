@@ -278,7 +278,7 @@ class ProgramRunner:
             if job.task.get("releases", 0) + 1 >= GIVEN_BACK_MAX:
                 raise AskUser(f"The agent gives this task back. What should it do? {summary}")
             author = ending.report.get("instanceId", "worker")
-            await self.call("task.comment", id=job.id, text=job.mask(summary), instanceId=author)
+            await self.call("task.comment", id=job.id, text=job.mask(summary), instanceId=author, relayed=True)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
         if outcome:
             return

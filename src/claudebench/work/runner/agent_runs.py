@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import secrets
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from claudebench.agent_choice import is_same_agent, split_agent
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import find_message, without_task_trailer
 from claudebench.work.git import OWN_IDENTITY
+from claudebench.work.instructions import last_number
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.commit_log import read_log
 from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
@@ -30,6 +34,7 @@ if TYPE_CHECKING:
     from claudebench.worker.job import Job
 
 PREREQUISITES_MAX = 100
+CODE_BYTES = 4
 NO_HOOK = (
     "{} has worked on {}, but none of its hooks has reached this workspace, so the guard may not have checked it. "
     "Run `claudebench doctor`, then `claudebench resume`."
@@ -148,7 +153,7 @@ async def _run_available_program(attempt: CodingAttempt, worktree: Worktree) -> 
         if ending.answer and not ending.error:  # leave its last message for the agent that continues
             text = fit(job.mask(ending.answer), SHORT_BYTES_MAX)
             await attempt.programs.call(
-                "task.comment", id=job.id, text=text, instanceId=split_agent(program.name).agent
+                "task.comment", id=job.id, text=text, relayed=True, instanceId=split_agent(program.name).agent
             )
 
 
@@ -160,12 +165,19 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     job = attempt.job
     state = worktree.state
     task = await _read_task(attempt.programs, job, state)
+    if attempt.change.awaits_revision and attempt.change.review_comments:
+        task["reviewComments"] = msgspec.to_builtins(attempt.change.review_comments)
     previous_agent = state.agent
     previous_conversation = state.conversation
     conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
     rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
     style = await attempt.queue.commit_style()
-    prompt = write_prompt(task, attempt.change, worktree, rule, style, is_resumed=bool(conversation))
+    if not conversation:
+        state.instructions_read = 0
+    # Without a prompt, an agent that the program starts gets all instructions from its hooks.
+    code = secrets.token_hex(CODE_BYTES) if program.reads_prompt else ""
+    await attempt.track_instructions("start", number=last_number(task), code=code)
+    prompt = write_prompt(task, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
     assignment = Assignment(task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree))
 
@@ -202,6 +214,11 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     hit_limit = ending.limit_resets_at is not None or ending.is_over_budget
     if ending.conversation or not hit_limit:
         _save_conversation(worktree, ending.conversation)
+    # After any other end, the model may never have seen this run's instructions, so the next prompt repeats them.
+    if (ending.code == 0 and not hit_limit) or ending.report.get("outcome"):
+        progress = await attempt.track_instructions("end", number=last_number(task))
+        state.instructions_read = progress["read"]
+        worktree.save_state()
     failed_to_resume = conversation and ending.code != 0 and not state.conversation
     return None if failed_to_resume else ending
 

@@ -72,6 +72,11 @@ class CodingAttempt:
         await self.programs.call("task.update", id=self.job.id, epoch=self.job.epoch, updates={"metadata": metadata})
         self.job.task["metadata"].update(metadata)
 
+    async def track_instructions(self, step: str, **fields: Any) -> dict[str, Any]:
+        """Report a step to `agent.track_instructions`, and return its reply."""
+        holder = {"taskId": self.job.id, "epoch": self.job.epoch}
+        return dict(await self.programs.call("agent.track_instructions", step=step, **holder, **fields))
+
     async def update_change(self, state: ChangeState, **fields: Any) -> None:
         """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""
         if self.change.is_done:  # an earlier revision has landed meanwhile

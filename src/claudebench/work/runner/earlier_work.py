@@ -20,6 +20,7 @@ def inherit_conversation(queue: MergeQueue, worktree: Worktree, change: ChangeRe
     if last_state and not state.agent and not state.takeover_start:
         state.agent = last_state.agent
         state.conversation = last_state.conversation
+        state.instructions_read = last_state.instructions_read
         state.folder = last_state.folder
         state.message = last_state.message
         state.request = last_state.request

@@ -5,7 +5,7 @@ The worktree's `RoundState` is saved after each step, so that a crash loses no f
     WRITE  -> SUBMIT   the agent has finished, the user has submitted, or an evicted change was restored
     SUBMIT -> REPAIR   a conflict, a secret, a failed hook or check, or a refused push
     REPAIR -> SUBMIT   the agent has finished, or the user has allowed what looked like a secret
-    any    -> WRITE    the user has rejected the change or edited the task, or the agent has changed nothing
+    any    -> WRITE    the user has sent an instruction, rejected the change or edited the task, or nothing has changed
 """
 
 from __future__ import annotations
@@ -50,6 +50,10 @@ SUBMISSIONS_MAX = 20  # in one attempt; then the task lets the others finish fir
 CONFLICT_DELAY_S = 60
 
 
+class InstructionWaiting(Exception):
+    """Takes a revision out of the merge queue before its check, because the user has sent an instruction."""
+
+
 class TaskRounds:
     """The rounds of one attempt. A round is at most one run of the agent, and one submission."""
 
@@ -73,17 +77,22 @@ class TaskRounds:
         await exclude_old_work(self._worktree, self._attempt.change)
         await self._resume()
         for _ in range(SUBMISSIONS_MAX):
+            await self._return_if_instructed()
             async with AsyncExitStack() as repair_turn:
                 if self._contested:
                     await self._wait_for_repair_turn(repair_turn, self._contested)
                 if self._contested or self._evicted or self._state.phase is not RoundPhase.SUBMIT:
                     await self._work()
+                if await self._has_unread_instruction():
+                    continue
                 revision = await self._prepare_revision()
                 if not revision:
                     continue
                 verdict = await self._submit(revision)
             is_only_split = verdict.kind == "unchanged" and self._attempt.planned_parts
-            if verdict.kind == "landed" or is_only_split:
+            if verdict.kind == "landed":
+                return
+            if is_only_split and not await self._has_unread_instruction("close"):
                 return
             await self._prepare_next_round(verdict, revision.snapshot)
         raise TaskInterrupted(f"its change had {SUBMISSIONS_MAX} conflicts in a row", CONFLICT_DELAY_S)
@@ -92,6 +101,17 @@ class TaskRounds:
         self._state.phase = phase
         self._state.feedback = feedback or {}
         self._worktree.save_state()
+
+    async def _has_unread_instruction(self, step: str = "check") -> bool:
+        progress = await self._attempt.track_instructions(step, number=self._state.instructions_read)
+        return bool(progress["hasUnread"])
+
+    async def _return_if_instructed(self) -> None:
+        """Give the work back to the agent if an instruction waits. That round is neither a failure nor a repair."""
+        if self._state.phase is not RoundPhase.WRITE and await self._has_unread_instruction():
+            self._state.is_from_user = False
+            self._enter(RoundPhase.WRITE, self._state.feedback)
+            self._report_and_log("instruction", f"{self._back_with_agent}, to read your comment")
 
     async def _resume(self) -> None:
         """Choose the first phase from what has happened to the task and its change since the last attempt."""
@@ -288,10 +308,15 @@ class TaskRounds:
             ChangeState.QUEUED, revision=revision.number, dependsOn=await list_prerequisites(attempt)
         )
         attempt.reporter.set_stage(self._job, TaskStage.QUEUED)
-        with attempt.slots.lend():
-            return await attempt.lander.submit(submission)
+        try:
+            with attempt.slots.lend():
+                return await attempt.lander.submit(submission)
+        except InstructionWaiting:
+            return LandingVerdict("withdrawn")
 
     async def _show_queue_stage(self, stage: TaskStage) -> None:
+        if await self._has_unread_instruction():
+            raise InstructionWaiting
         self._attempt.reporter.set_stage(self._job, stage)
         state = ChangeState.CHECKING if stage is TaskStage.CHECKING else ChangeState.QUEUED
         await self._attempt.update_change(state, reason=stage if stage is TaskStage.WAITING_FOR_REPAIR else "")
@@ -302,6 +327,8 @@ class TaskRounds:
         self._contested = None
         self._is_conflict_reported = verdict.kind == "conflict"
         self._state.submitted = ""
+        if verdict.kind in {"withdrawn", "unchanged"} and await self._has_unread_instruction():
+            return
         match verdict.kind:
             case "withdrawn":
                 raise TaskInterrupted("the task was cancelled or has another worker")
@@ -343,6 +370,9 @@ class TaskRounds:
     async def _fail_round(self, feedback: Feedback, problem: str) -> None:
         """Count a failed round, and return the change to the agent. After the last round, fail the task."""
         state = self._state
+        if await self._has_unread_instruction():  # it may be the remedy, so the task must not fail before it is read
+            self._enter(RoundPhase.REPAIR, feedback)
+            return
         state.failures += 1
         if state.failures < ROUNDS_MAX:
             self._enter(RoundPhase.REPAIR, feedback)

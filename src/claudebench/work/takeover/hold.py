@@ -17,6 +17,7 @@ from claudebench.errors import Conflict, NotFound
 from claudebench.work.change import ChangeRecord, change_id_of
 from claudebench.work.commit_message import default_message, without_task_trailer
 from claudebench.work.file_locks import try_to_lock
+from claudebench.work.instructions import last_number
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.commit_log import read_log
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -103,6 +104,7 @@ class TaskTakeover:
         state.feedback = {}
         state.failures = 0
         state.request = describe_request(self.task)
+        state.instructions_read = last_number(self.task)
         state.rejections = self.change.rejections
         self.worktree.save_state()
 

@@ -1,7 +1,7 @@
 -- confirm: finds the revisions that must not be published, just before a rebuild moves a branch.
 --
 -- flags  allow-oom
--- uses  presence sweep persons runs changes series event
+-- uses  presence sweep persons runs changes series event instructions
 -- ARGV  given_ms actor meta series_name term base revisions clone
 -- `revisions` is a list of `ChangeRevision` (MessagePack). Returns {position, ids of the refused changes}.
 local BASES_MAX = 20
@@ -23,8 +23,18 @@ local function is_accepted(candidate)
   local c = load_change(candidate.id)
   if candidate.digest and not is_merge_requested(c, candidate.digest) then return false end
   if not c then return not candidate.epoch end
-  if candidate.epoch and not running_task(c.n, candidate.epoch) then return false end
+  if candidate.epoch then
+    local t = running_task(c.n, candidate.epoch)
+    if not t or has_unread_instruction(t) then return false end
+  end
   return accepts_revision(c, candidate.revision)
+end
+
+-- The same script checks and closes, so an instruction either stops the landing or is reported as too late.
+local function close_tasks(candidates)
+  for _, candidate in ipairs(candidates) do
+    if candidate.epoch then close_instructions(load_task(load_change(candidate.id).n)) end
+  end
 end
 
 local function add_base(s)
@@ -47,6 +57,7 @@ end
 for _, candidate in ipairs(candidates) do
   if candidate.digest and #refused == 0 then reserve_merge(candidate.id) end
 end
+if not refused[1] then close_tasks(cmsgpack.unpack(revisions)) end
 if base ~= '' then add_base(s) end
 store_series(s)
 return {last_position(), refused, is_repeatable = true}

@@ -1,6 +1,6 @@
 -- reject: records that the user wants another revision, and reopens the task. A repeated call changes nothing.
 --
--- uses  presence sweep task ownership changes change_records change_tasks decisions refuse event
+-- uses  presence sweep task ownership changes change_records change_tasks decisions refuse event instructions
 -- KEYS  changedetails
 -- ARGV  given_ms actor meta packed_decision
 -- Returns {position, record, line comments}.
@@ -57,7 +57,7 @@ c.repairs = 0
 enter_state(c, 'rejected', decision.reason)
 save_change(c)
 redis.call('HSET', k_changedetails(c.id), 'comments', packed_comments)
-add_comment(t.n, decision.by, cjson.encode('The change was rejected in review: ' .. decision.reason))
+add_instruction(t, decision.by, cjson.encode('The change was rejected in review: ' .. decision.reason))
 send_back(t, 'change rejected')
 if t.options.is_asking and not is_taken_over(t) then resume_asking_task(t) end
 return {emit_change(c, 'rejected', c.revision), cmsgpack.pack(c), packed_comments}

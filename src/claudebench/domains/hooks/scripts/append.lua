@@ -1,13 +1,15 @@
 -- append: appends the event of a hook, and returns the unread messages of the session `actor`, oldest first.
 --
--- uses  presence sweep agent_sessions path_leases questions event
+-- uses  presence sweep agent_sessions path_leases questions event instructions
 -- KEYS  unread session
 -- ARGV  given_ms actor meta type subject payload
 -- A reply has at most about MESSAGE_BYTES; the next hook returns the other messages. A message about a task is also a
 -- comment, and returns with the task after a compaction. Any other becomes part of the session's memory. The first can
--- be the server's messages, about files that are free now and answers of the user. Returns {position, message, ...}.
+-- be the server's messages, about files that are free now and answers of the user.
+-- While an instruction waits, the messages of others wait behind it; `hook.take_instructions` delivers it.
+-- Returns {position, 1 if an instruction waits, message, ...}.
 local MESSAGE_BYTES = 6000
-local reply = {emit(type, subject, payload)}
+local reply = {emit(type, subject, payload), 0}
 local bytes = 0
 local read = 0
 if actor == '' then return reply end
@@ -16,7 +18,14 @@ if type == 'hook.prompted' then redis.call('HDEL', k_session(actor), 'idleAfter'
 for _, text in pairs({describe_free(actor), describe_answers(actor)}) do
   reply[#reply + 1] = '{"by":"","text":' .. text .. '}'
 end
-for _, message in ipairs(redis.call('LRANGE', k_unread(actor), 0, -1)) do
+local inbox = redis.call('LRANGE', k_unread(actor), 0, -1)
+for _, entry in ipairs(inbox) do
+  if is_instruction(entry) then
+    reply[2] = 1
+    return reply
+  end
+end
+for _, message in ipairs(inbox) do
   bytes = bytes + #message
   if read > 0 and bytes > MESSAGE_BYTES then break end
   read = read + 1

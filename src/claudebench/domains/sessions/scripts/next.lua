@@ -1,13 +1,13 @@
 -- next: starts the most urgent free task, or the task n, for the session `actor`.
 --
 -- flags  allow-oom
--- uses  presence sweep session claiming refuse event
+-- uses  presence sweep session claiming refuse event instructions
 -- KEYS  task ls memory work session
 -- ARGV  given_ms actor meta n keep_going
 -- A session that works on a task gets it again.
 -- Returns {position, 0, pending tasks, tasks in progress} if no task is free, else {position, n, doc, row, result,
 -- error, text, metadata, comments, former holder, ms of its start, ms of its end, its memory, description, its details,
--- own details, 1 if the session had the task already}.
+-- own details, 1 if the session had the task already, instruction rows}.
 local limits = capabilities(actor)
 if not limits then return refuse(NOT_FOUND, 'this session is not registered; start a new one', 'instanceId', actor) end
 local t = nil
@@ -44,6 +44,12 @@ if is_new then
   position = emit('task.claimed', 't-' .. t.n, '{' .. task_members(t) .. '}')
 end
 
+local progress = load_progress(t)
+if progress.count > 0 and holder == actor then
+  progress.sent = progress.count
+  mark_delivered(t, progress)
+end
+
 local former, description = unpack(redis.call('HMGET', k_task(t.n), 'former', 'description'))
 local previous_attempt = {'', 0, 0}
 if former and former ~= '' then previous_attempt = cmsgpack.unpack(former) end
@@ -54,6 +60,6 @@ for _, value in ipairs({
   comments_for(t.n, actor),
   worker, began_ms, ended_ms, worker ~= '' and redis.call('LRANGE', k_memory(worker), 0, -1) or {},
   description, redis.call('HGET', k_session(worker), 'details'), redis.call('HGET', k_session(actor), 'details'),
-  is_new and 0 or 1,
+  is_new and 0 or 1, instruction_rows(t, actor, 1, progress.count),
 }) do reply[#reply + 1] = value end
 return reply

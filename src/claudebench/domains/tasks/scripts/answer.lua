@@ -1,6 +1,6 @@
 -- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
 --
--- uses  presence sweep transitions ownership changes reopening split_tasks refuse event
+-- uses  presence sweep transitions ownership changes reopening split_tasks refuse event instructions
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
@@ -40,7 +40,8 @@ elseif accept == '1' and question.kind ~= 'no change' and not has_rejected_work 
   return refuse(CONFLICT, 'the work on this task is not finished; answer its question, or cancel the task')
 end
 
-if text ~= '' then add_comment(n, by, text) end
+if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run
+if text ~= '' and accept ~= '1' then add_instruction(t, by, text) end
 if accept == '1' and c and c.landed_revision > 0 then keep_as_it_is(c) end
 if accept == '1' and resume_parts(t) then
   renew_dependencies(t)

@@ -1,7 +1,7 @@
 -- ask: releases a task for its holder until a user answers. It uses no attempt. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep transitions ownership agent_sessions refuse event
+-- uses  presence sweep transitions ownership agent_sessions refuse event attempts instructions
 -- KEYS  task asking
 -- ARGV  given_ms actor meta n instance epoch text kind
 -- `text` is a JSON string. Returns {position, n, doc, row, result, error, text, metadata}.
@@ -11,6 +11,9 @@ local is_repeated_call = t.options.is_asking and tonumber(epoch) == t.epoch - 1
 if is_repeated_call then return {last_position(), t.n, unpack(stored(n))} end
 local refusal = not_holder(t, instance, epoch)
 if refusal then return refusal end
+if kind == 'no change' and has_unread_instruction(t) then -- the user has just written what to do
+  return {release_or_fail(t, 'released'), t.n, unpack(stored(n))}
+end
 
 local by = t.status == 'in_progress' and reader_of(t) or t.owner
 local question = string.format('{"at":%d,"kind":"%s","by":"%s","text":', now_ms, kind, by) .. text .. '}'

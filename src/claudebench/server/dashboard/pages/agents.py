@@ -17,6 +17,7 @@ from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow, read_agents_and_questions
 from claudebench.server.dashboard.formats import describe_input
 from claudebench.server.dashboard.page import PageContent, read_saved_calls
+from claudebench.work.instructions import describe_delivery
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -228,13 +229,17 @@ async def read_agent(page: PageRequest, workspace: str, instance: str) -> dict[s
 def _collect_texts(details: SessionDetails, task: Task | None, now_ms: int) -> list[AgentText]:
     """Return the results and texts of an agent, and the comments of others on its task, newest first."""
     texts = [
-        AgentText(now_ms - entry.ago_ms, NOTE_ICONS[entry.kind], entry.text)
+        AgentText(now_ms - entry.ago_ms, NOTE_ICONS[entry.kind], entry.text + describe_delivery(entry.delivered))
         for entry in details.memory
         if entry.kind in NOTE_ICONS
     ]
     if task and task.comments:
         texts += [
-            AgentText(unix_ms(comment.at), NOTE_ICONS["received"], f"{comment.by}: {comment.text}")
+            AgentText(
+                unix_ms(comment.at),
+                NOTE_ICONS["received"],
+                f"{comment.by}{describe_delivery(comment.delivered)}: {comment.text}",
+            )
             for comment in task.comments
             if comment.by != details.session.instance_id
         ]

@@ -15,6 +15,12 @@ local function is_for_caller(member)
   return (member or '') == calling_member() or string.find(meta, '"role":"operator"', 1, true) ~= nil
 end
 
+-- Returns whether the caller is this member in person, and none of their agents or programs.
+local function is_in_person(member)
+  local is_person = string.find(meta, '"role":"operator"', 1, true) or string.find(meta, '"role":"member"', 1, true)
+  return is_person ~= nil and member == calling_member()
+end
+
 -- Returns an error unless the caller may change `what`, which belongs to `member`.
 local function refuse_other(member, what)
   if is_for_caller(member) then return nil end

@@ -1,5 +1,5 @@
 -- change_tasks: what a rejection, an eviction or a drop does to the change's task and to its dependents.
--- uses  clock task queue dependencies ownership attempts reopening split_tasks agent_sessions event
+-- uses  clock task queue dependencies ownership attempts reopening split_tasks agent_sessions event instructions
 -- KEYS  task asking dependents waits stuck
 
 -- Takes an unfinished task from its holder, if it has one. This uses no attempt.
@@ -70,6 +70,7 @@ end
 -- split stays split. Returns the numbers of its dependencies that were dropped.
 local function send_back(t, why)
   release_if_held(t, why)
+  reopen_instructions(t)
   local dropped = renew_dependencies(t)
   if finished(t) then reopen(t) end
   wait_for_ancestors(t)

@@ -1,5 +1,5 @@
 -- session: the work of an agent session.
--- uses  task refuse agent_sessions claiming clock path_leases runs
+-- uses  task refuse agent_sessions claiming clock path_leases runs instructions
 -- KEYS  held work session ready inst task comments
 
 -- The tasks that an agent session works on.
@@ -54,15 +54,47 @@ local function set_work(i, ...)
   redis.call('PEXPIRE', k_work(i), WORK_KEPT_MS)
 end
 
--- Defines comments_for(n, i) -> the comments on a task, without the comments of guests other than i's member.
+-- Defines comments_for(n, i) -> a task's comments, without instructions and guests other than i's member.
 local function comments_for(n, i)
   local comments = {}
   local reader = person(member_of(i))
   for _, comment in ipairs(redis.call('LRANGE', k_comments(n), 0, -1)) do
     local guest = string.match(comment, '^{"at":%d+,"guest":"([^"]+)"')
-    if not guest or guest == reader then comments[#comments + 1] = comment end
+    local is_for_reader = not guest or guest == reader
+    if is_for_reader and not instruction_number(comment) then comments[#comments + 1] = comment end
   end
   return comments
+end
+
+-- Returns the running task whose worker has started session i as its agent, or nil.
+local function worker_task_of(i)
+  local t = running_task(started_for(i))
+  if t and reader_of(t) == i then return t end
+end
+
+-- Returns the tasks whose instructions go to session i.
+local function tasks_read_by(i)
+  local tasks = current_tasks(i)
+  tasks[#tasks + 1] = worker_task_of(i)
+  return tasks
+end
+
+local function prompt_code(t)
+  local progress = load_progress(t)
+  return progress.epoch == t.epoch and progress.code or ''
+end
+
+-- Returns a task's instructions with the numbers `first` to `last` for session i, oldest first. Each is a row of
+-- {comment, the code of the agent's prompt or '', the task's user if the session has another one or ''}.
+local function instruction_rows(t, i, first, last)
+  local rows = {}
+  local code = prompt_code(t)
+  local colleague = member_in(t.sig) ~= member_of(i) and person(member_in(t.sig)) or ''
+  for _, comment in ipairs(redis.call('LRANGE', k_comments(t.n), 0, -1)) do
+    local number = instruction_number(comment)
+    if number and number >= first and number <= last then table.insert(rows, 1, {comment, code, colleague}) end
+  end
+  return rows
 end
 
 -- Defines join_run(i, n), for a session that a worker has started for the task n.
@@ -70,6 +102,16 @@ local function join_run(i, n)
   local t = load_task(n)
   set_work(i, 'startedFor', n .. ' ' .. (t and t.epoch or 0))
   if not t or member_of(t.owner) ~= member_of(i) then return end
+  local starter = redis.call('HGET', k_session(i), 'startedBy') or ''
+  local is_helper = session_of(i) ~= i or starter ~= i and started_for(starter) == n
+  if is_helper then return end -- it has inherited the task from the agent, whose instructions it must not take
+  local progress = load_progress(t)
+  local has_prompt = prompt_code(t) ~= ''
+  if progress.sent > 0 and not has_prompt and reader_of(t) ~= i then
+    progress.sent = 0
+    store_progress(t, progress)
+  end
+  if progress.count > math.min(progress.sent, progress.delivered) then notify_reader(i, t) end
   redis.call('HSET', k_task(n), 'agent', t.epoch .. ' ' .. i)
   set_fact(t, 'session', i)
 end
