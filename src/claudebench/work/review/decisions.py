@@ -250,12 +250,8 @@ async def preview_merge(client: Client, series: ReviewedSeries, names: Sequence[
         change_ids = approved
         unapproved = [change.name for change in series.unmerged.values() if change.id not in approved]
     proposal = await target.propose_merge(series.queue, view, change_ids)
-    unshown = []
-    for change in proposal.changes:
-        if series.shown.get(change.id) == proposal.digests[change.id]:
-            continue
-        if change.id not in approved or change.record.digest != await digest_from_git(series.queue, change):
-            unshown.append(change)
+    unprinted = [change for change in proposal.changes if series.shown.get(change.id) != proposal.digests[change.id]]
+    unshown = [change for change in unprinted if not await _is_approved(series, change, user)]
     warnings = {change.name: (await series.queue.describe(change)).warnings for change in proposal.changes}
     return MergePreview(proposal, unshown, warnings, unapproved)
 
@@ -313,6 +309,11 @@ def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutco
         tip = series.view.tips.target
         return ChangeOutcome(id=change.id, task_id=change.name, state=ChangeState.MERGED, revision=1, merged_into=tip)
     return None
+
+
+async def _is_approved(series: ReviewedSeries, change: SeriesChange, user: str) -> bool:
+    """Return whether a user has approved a change as git has it."""
+    return change.record.approved_by == user and change.record.digest == await digest_from_git(series.queue, change)
 
 
 def _is_merged(series: ReviewedSeries, change: NamedChange) -> bool:
