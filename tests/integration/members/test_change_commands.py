@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.errors import Conflict, Unauthorized
+from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
 from claudebench.work.change import change_id_of
 
@@ -139,3 +139,77 @@ async def test_metrics_show_the_queue(team: Team) -> None:
         return 'queue_changes{state="checking"} 1' in text and "queue_check_seconds_total 41.5" in text
 
     await eventually(is_reported)
+
+
+async def _land_diff(worker: RawClient, change: dict[str, Any], revision: int) -> dict[str, Any]:
+    """Record a revision with a diff, and return the fields with which a user decides about it."""
+    details = {"diff": f"diff --git a/a b/a\n@@ -0,0 +1 @@\n+version {revision}"}
+    await _record(worker, SHARED, change | {"state": "landed", "revision": revision, "details": details})
+    return {"id": "t-1", "digest": (await worker.call("change.get", id="t-1"))["digest"]}
+
+
+async def test_only_the_user_approves_and_only_their_executor_merges(team: Team) -> None:
+    """Agents and colleagues can neither approve nor request a merge, and a colleague's executor does not count."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    change = await _land(ada.agents, SHARED)
+    read = await _land_diff(ada.agents, change, 1)
+    with pytest.raises(Conflict, match="not approved"):
+        await ada.person.call("change.request_merge", changes=[read])
+    for command, params in (("change.approve", read), ("change.request_merge", {"changes": [read]})):
+        for caller in (ada.agents, team.agents, bob.person):
+            with pytest.raises(Unauthorized):
+                await caller.call(command, **params)
+        await ada.person.call(command, **params)
+
+    claim = {"id": change["id"], "revision": 1, "digest": read["digest"]}
+    for worker, may_merge in ((bob.agents, False), (ada.agents, True)):
+        await worker.call("change.heartbeat", series=SHARED, executor="e", clone="c", target="main", leaseMs=60_000)
+        assert ("hasExecutor" in (await ada.person.call("change.list", series=SHARED))["series"]) == may_merge
+        term = (await worker.call("change.begin_rebuild", series=SHARED))["term"]
+        reply = await worker.call("change.confirm", series=SHARED, term=term, revisions=[claim])
+        assert (reply["refused"] == []) == may_merge
+
+
+async def test_an_old_revision_can_be_read_but_not_decided(team: Team) -> None:
+    """A new revision ends the approval, and refuses every decision about an old one. Three old diffs are kept."""
+    ada = await team.add("ada")
+    change = await _land(ada.agents, SHARED)
+    await _land_diff(ada.agents, change, 1)
+    old = await _land_diff(ada.agents, change, 2)
+    await ada.person.call("change.approve", **old)
+    for revision in (3, 4, 5):
+        await _land_diff(ada.agents, change, revision)
+
+    decisions = {"approve": old, "drop": old, "reject": old | {"reason": "No"}, "request_merge": {"changes": [old]}}
+    for verb, params in decisions.items():
+        with pytest.raises(Conflict, match="has changed since you read it"):
+            await ada.person.call(f"change.{verb}", **params)
+    kept = await ada.person.call("change.get", id="t-1", revision=2, diff=True)
+    assert "approvedBy" not in kept
+    assert kept["digest"] == old["digest"]
+    assert kept["details"]["diff"].endswith("+version 2")
+    with pytest.raises(NotFound):
+        await ada.person.call("change.get", id="t-1", revision=1)
+
+
+async def test_line_comments_add_up_until_the_next_revision(team: Team) -> None:
+    """The agent gets the masked comments of two rejections, and a second click does not interrupt it."""
+    ada = await team.add("ada")
+    change = await _land(ada.agents, SHARED)
+    read = await _land_diff(ada.agents, change, 1)
+    secret = "ghp_" + "a1B2" * 9
+    comments = [{"path": "a", "line": line, "code": secret, "text": f"Remove {secret}"} for line in range(101)]
+    await ada.person.call("change.reject", comments=comments[:1], **read)
+    await ada.person.call("change.reject", comments=comments[1:2], **read)
+    await ada.agents.call("task.claim", instanceId="w")
+    epoch = (await ada.agents.call("task.get", id="t-1"))["epoch"]
+    held = await ada.agents.call("change.update", taskId="t-1", epoch=epoch, series=SHARED, state="working", details={})
+
+    assert [comment["line"] for comment in held["reviewComments"]] == [0, 1]
+    assert secret not in str(held)
+    assert (await ada.person.call("change.reject", comments=comments[1:2], **read))["state"] == "working"
+    with pytest.raises(LimitReached):
+        await ada.person.call("change.reject", comments=comments[2:], **read)
+    read = await _land_diff(ada.agents, change, 2)
+    assert len((await ada.person.call("change.reject", comments=comments[2:3], **read))["reviewComments"]) == 1

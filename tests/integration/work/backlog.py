@@ -124,6 +124,13 @@ class Backlog:
         async with self._server.client(workspace=self.address[-1], token=self._server.operator_token) as user:
             await user.call(method, id=task_id, **params)
 
+    async def request_merge(self, task_id: str) -> None:
+        """Approve a task's change and request its merge, as the dashboard does."""
+        change = {"id": task_id, "digest": (await self.change(task_id))["digest"]}
+        async with self._server.client(workspace=self.address[-1], token=self._server.operator_token) as user:
+            await user.call("change.approve", **change)
+            await user.call("change.request_merge", changes=[change])
+
     async def reject(self, task_id: str) -> None:
         """Reject a task's change."""
         await self.decide("change.reject", task_id, reason="Use another name")
