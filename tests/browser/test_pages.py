@@ -69,6 +69,7 @@ async def view(
     """Each page once. It does not change during the tests, because its updates are paused."""
     async with open_page(browser, backlog if request.param in BACKLOG_PAGES else team, signed_in) as opened:
         await opened.goto(request.param)
+        await expect(opened.get_by_text("Loading the diff")).to_be_hidden()
         await opened.locator("[data-do=pause]").click()
         await expect(opened.locator(".conn")).to_have_attribute("data-state", "paused")
         yield opened

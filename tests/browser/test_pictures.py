@@ -34,7 +34,17 @@ async def test_the_picture_shows_the_page(
     """Each picture in the documentation shows a page of today, and is small."""
     path, width, height = PICTURES[name]
     await page.set_viewport_size({"width": width, "height": height})
-    await page.goto(backlog.server.url + path if name == "dashboard-review" else path)
+    if name == "dashboard-review":
+        await page.goto(await backlog.login_url())
+        await page.wait_for_selector("main#main")
+        await page.goto(backlog.server.url + path)
+        await page.locator(".ln.deleted").last.click(position={"x": 20, "y": 8})
+        await page.keyboard.type("Keep this test: an empty text must still give an empty slug.")
+        await expect(page.locator("#approve")).to_be_enabled()
+        await page.mouse.move(0, 0)
+        await page.evaluate("scrollTo(0, 0)")
+    else:
+        await page.goto(path)
     await expect(page.locator(".conn")).to_have_attribute("data-state", "live")
     picture = await page.screenshot()
 

@@ -24,6 +24,7 @@ REVISION_MAX = 1_000_000_000
 LINE_COMMENTS_MAX = 100  # that wait for one revision
 LINE_COMMENT_TEXT_MAX = 4_000  # characters
 LINE_COMMENT_CODE_MAX = 500
+ONLY_LINE_COMMENTS = "See the line comments."  # the reason of a rejection without an overall comment
 
 ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "12 hexadecimal digits"})]
 RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]

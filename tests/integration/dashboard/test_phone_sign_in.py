@@ -51,6 +51,9 @@ async def test_a_phone_reads_answers_and_halts_until_it_is_lost(tmp_path: Path) 
         for command, (body, status) in calls.items():
             assert (await phone.post(command, body, session)).status == status, command
         assert (await phone.post("/webhook/list", b"{}", session)).json["webhooks"][0]["url"].endswith("/***")
+        await operator.call("task.create", text="Add is_slug")
+        review = await phone.get("/review?id=t-1", session | {"Accept": "text/html"})
+        assert b"A phone's sign-in cannot comment, approve or merge" in review.body
 
         (server.data_dir / "token").unlink()
 

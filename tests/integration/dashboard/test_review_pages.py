@@ -1,4 +1,4 @@
-"""The page Review, and the change on the page of a task, over HTTP."""
+"""The page Review over HTTP."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ import pytest_asyncio
 from tests.support.pages import read_page
 from tests.support.sample_changes import (
     PASSED,
+    SEPARATOR_DIFF,
+    SLUG_DIFF,
     add_backlog,
     add_landed,
     begin_task,
@@ -21,8 +23,9 @@ from tests.support.sample_changes import (
     sample_change,
 )
 
+from claudebench.server.dashboard.pages.review.diff_view import LINES_MAX
 from claudebench.work.model import LANDED
-from claudebench.work.review.items import read_item, split_diff
+from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -51,9 +54,9 @@ class Reviewer:
         html = await read_page(self.browser, f"/w/{self.workspace}/")
         return set(re.findall(r"review drop ([\w-]+)", html))
 
-    async def task(self, id_: str) -> str:
-        """Return the text of the page of a task."""
-        return text_of(await read_page(self.browser, f"/tasks/{self.workspace}/{id_}"))
+    async def change(self, id_: str) -> str:
+        """Return the text of the page with a change open."""
+        return text_of(await self.review(f"?id={id_}"))
 
 
 def text_of(html: str) -> str:
@@ -69,22 +72,24 @@ async def reviewer(shared: Server) -> AsyncIterator[Reviewer]:
         yield Reviewer(client, browser, workspace)
 
 
-async def test_the_page_groups_the_tasks_and_shows_what_a_decision_needs(reviewer: Reviewer) -> None:
-    """Each task is in one group, with its warning, summary, diff, question or error, and the next command."""
+async def test_the_page_groups_the_tasks_and_opens_the_first_change(reviewer: Reviewer) -> None:
+    """Each task is in one group, and opens with what a decision needs. The page itself has no diff."""
     await add_backlog(reviewer.client)
     await pause_worker(reviewer.client)
     html = await reviewer.review()
     text = text_of(html)
 
-    assert "2 landed on claudebench/landed · 1 asks you · 1 still fails · 1 changed nothing · 1 blocked" in text
     assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
     parts = (
-        "fails on main", "claudebench review merge", "Tests are removed", "Added is_slug", "48 passed", "+def is_slug",
-        "claudebench review reject t-1", "by default, or as an option?", "claudebench task answer t-3",
-        "still fails after 3 rounds", "1 failed, 48 passed", "slug.worktrees/t-4", "Waits for t-4", "unchecked",
-        "Fixed two broken links",
+        "2 waiting", "1 warning", "1 asks you", "1 still fails", "1 changed nothing", "1 blocked", "not signed in",
+        "fails on main", "Tests are removed", "Added is_slug", "48 passed",
     )  # fmt: skip
     assert sorted(parts, key=text.index) == list(parts)
+    assert "def is_slug" not in text
+    assert "by default, or as an option?" in await reviewer.change("t-3")
+    failed = await reviewer.change("t-4")
+    for part in ("still fails after 3 rounds", "Retry", "1 failed, 48 passed", "slug.worktrees/t-4"):
+        assert part in failed
 
 
 async def test_only_the_merged_commit_leaves_the_page(reviewer: Reviewer) -> None:
@@ -93,13 +98,13 @@ async def test_only_the_merged_commit_leaves_the_page(reviewer: Reviewer) -> Non
     commit = await add_landed(client, "Add is_slug", sample_change())
     await record_outcome(client, "t-1", "merged", mergedInto=commit)
     assert "Nothing waits for review" in await reviewer.review()
-    assert f"{commit[:8]} is merged" in await reviewer.task("t-1")
+    assert "Merged into" in await reviewer.change("t-1")
 
     await client.call("task.retry", id="t-1")
     await record_outcome(client, "t-1", "landed", revision=2)
 
     assert CARD.findall(await reviewer.review()) == ["t-1"]
-    assert "revision 2" in await reviewer.task("t-1")
+    assert "revision 2" in await reviewer.change("t-1")
 
 
 async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Reviewer) -> None:
@@ -109,9 +114,8 @@ async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Review
         await record_outcome(reviewer.client, f"t-{number}", state, reason="has a conflict in a")
     await record_outcome(reviewer.client, "a" * 12, "set_aside", title="By hand")
 
-    text = text_of(await reviewer.review())
-    assert "1 probably merged · 2 set aside · 1 evicted" in text
-    for part in ("saved on claudebench/t-1-", "task retry t-2", "It has a conflict in a", "review drop aaaaaaaaaaaa"):
+    text = await reviewer.change("t-2")
+    for part in ("1 probably merged", "2 set aside", "1 evicted", "Retry t-2", "It has a conflict in a", "By hand"):
         assert part in text
     assert await reviewer.list_needs() == {"t-1", "t-2", "a" * 12}
 
@@ -121,13 +125,13 @@ async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Review
 
 
 async def test_a_batch_and_a_second_try_are_shown(reviewer: Reviewer) -> None:
-    """Both pages name the other tasks of the batch, and have the first try's output."""
+    """The page states the size of the batch, and has the first try's output."""
     check = PASSED | {"batch": ["t-1", "t-2", "t-3"], "flakyOutput": "port in use"}
     await add_landed(reviewer.client, "Add is_slug", sample_change(check=check))
 
-    for text in (text_of(await reviewer.review()), await reviewer.task("t-1")):
-        for part in ("Landed in a batch of 3", "passed at the second try", "port in use"):
-            assert part in text
+    text = await reviewer.change("t-1")
+    for part in ("Landed in a batch of 3", "passed at the second try", "port in use"):
+        assert part in text
 
 
 async def test_the_queued_change_of_a_cancelled_task_is_not_listed(reviewer: Reviewer) -> None:
@@ -143,19 +147,8 @@ async def test_a_task_of_an_earlier_version_keeps_its_diff(reviewer: Reviewer) -
     held = await begin_task(reviewer.client, "Add is_slug", change=sample_change(), merged="b" * 40)
     await reviewer.client.call("task.complete", **held, result={"commit": "b" * 40, "branch": LANDED})
 
-    assert "+def is_slug" in await reviewer.task("t-1")
+    assert "Return whether slugify" in await reviewer.review("/diff?id=t-1")
     assert "Nothing waits for review" in await reviewer.review()
-
-
-async def test_the_page_of_a_task_begins_with_its_change(reviewer: Reviewer) -> None:
-    """The warning, the summary and the diff come before the states, and no JSON is shown."""
-    await add_backlog(reviewer.client)
-    text = await reviewer.task("t-1")
-
-    parts = ["Tests are removed", "Added is_slug", "+def is_slug", "State", "History"]
-    assert sorted(parts, key=text.index) == parts
-    assert "fileCount" not in text
-    assert "Change has not landed" in await reviewer.task("t-4")
 
 
 async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
@@ -177,28 +170,33 @@ async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
     ids = CARD.findall(await reviewer.review())
     assert len(ids) == len(changes) + 1
     for each in ids:
-        await reviewer.task(each)
+        await reviewer.change(each)
 
 
-async def test_a_page_has_at_most_twenty_diffs(reviewer: Reviewer) -> None:
-    """The first line counts all tasks, and further pages have the rest."""
-    for number in range(22):
-        await add_landed(reviewer.client, f"Task {number}", sample_change())
-    await reviewer.client.call("task.create", text="Not begun")
-    first = await reviewer.review("?page=x")
+async def test_a_diff_is_shown_only_for_the_digest_that_was_requested(reviewer: Reviewer) -> None:
+    """After a rebuild has changed a revision's patch, it is neither served nor compared under its old digest."""
+    await add_landed(reviewer.client, "Add is_slug", sample_change())
+    digest = (await reviewer.client.call("change.get", id="t-1"))["digest"]
+    await record_outcome(reviewer.client, "t-1", "landed", details=sample_change(diff=SEPARATOR_DIFF))
+    shown = f"?id=t-1&revision=1&digest={digest}"
 
-    assert "22 landed on claudebench/landed · 1 not finished" in text_of(first)
-    assert len(CARD.findall(first)) == 20
-    assert CARD.findall(await reviewer.review("?page=2")) == ["t-21", "t-22"]
+    assert "This change was updated" in await reviewer.review(shown)
+    await read_page(reviewer.browser, f"/w/{reviewer.workspace}/review/diff{shown}", status=404)
+    await record_outcome(reviewer.client, "t-1", "landed", revision=2, details=sample_change())
+    assert "so this is the whole change" in await reviewer.review(
+        f"/diff?id=t-1&revision=2&since=1&since_digest={digest}"
+    )
 
 
-async def test_the_content_of_a_file_cannot_pose_as_a_header() -> None:
-    """Lines that look like those which are left out stay visible, and only a line break ends a line."""
-    diff = "diff --git a/x b/x\nindex 1..2\n--- a/x\n+++ b/x\n@@ -1 +1 @@\n--- a\n+++ b\n+\fdiff --git a/y b/y\n"
+async def test_a_diff_with_too_many_lines_is_cut_and_names_the_missing_files(reviewer: Reviewer) -> None:
+    """Short lines fit into the store, but not into a browser."""
+    padding = f"diff --git a/x b/x\n@@ -0,0 +1,{LINES_MAX} @@\n" + "+\n" * LINES_MAX
+    await add_landed(reviewer.client, "Hide a change", sample_change(diff=padding + SLUG_DIFF))
+    html = await reviewer.review("/diff?id=t-1")
 
-    assert list(split_diff(diff)) == [
-        ("file", "x"), ("hunk", "@@ -1 +1 @@"), ("deleted", "--- a"), ("added", "+++ b\n+\fdiff --git a/y b/y"),
-    ]  # fmt: skip
+    assert html.count('class="ln ') < LINES_MAX
+    for part in ("This diff is cut", "no diff for 2 files", "src/slug.py", "The diff is cut here"):
+        assert part in html
 
 
 async def test_the_work_of_a_session_is_shown_for_a_day() -> None:

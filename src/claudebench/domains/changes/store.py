@@ -19,6 +19,7 @@ from claudebench.guard.secrets.redaction import masked
 from claudebench.work.change import (
     LINE_COMMENT_CODE_MAX,
     LINE_COMMENT_TEXT_MAX,
+    ONLY_LINE_COMMENTS,
     ChangeRecord,
     ChangeState,
     ExecutorLease,
@@ -182,7 +183,7 @@ class ChangeStore:
         decision = _pack_decision(request, by)
         decision.comments = [_mask_comment(comment) for comment in request.comments]
         if not decision.reason.strip():
-            decision.reason = "See the line comments."
+            decision.reason = ONLY_LINE_COMMENTS
         position, record, comments = await self.connection.change(REJECT, origin, _pack(decision))
         return Change(position.decode(), _read_record(record, comments=comments))
 

@@ -172,7 +172,8 @@ function hasUnsentInput() {
 function show(page, requestedAt) {
   const version = (root) => root.querySelector("link[rel=stylesheet]").getAttribute("href") + root.body.dataset.role;
   const isOld = version(page) !== version(document); // after an upgrade, or the end of the session
-  if (isOld && !hasUnsentInput()) return location.reload();
+  const mayReload = !page.querySelector("[data-no-reload]"); // a reload would replace the revision under review
+  if (isOld && mayReload && !hasUnsentInput()) return location.reload();
   document.title = page.title;
   writeTimes(page, Date.now() + clockOffset);
   isChanged = morph(main, page.querySelector("main")) || isChanged;

@@ -83,7 +83,7 @@ function findLine(comment) {
   const lines = files.flatMap((file) => [...file.querySelectorAll(".ln:not(.twin)")]);
   const sameCode = lines.filter((line) => codeOf(line) === comment.code);
   const exact = sameCode.find((line) => Number(line.dataset[comment.side]) === comment.line);
-  if (exact || comment.revision === change.revision) return exact;
+  if (exact || comment.revision >= change.revision) return exact;
   return sameCode.length === 1 ? sameCode[0] : undefined;
 }
 
@@ -94,6 +94,12 @@ export function showComments() {
   for (const box of diff.querySelectorAll(".remark")) box.remove();
   for (const draft of readNotes(change.key).drafts) {
     const line = findLine(draft);
+    if (draft.revision < change.revision && line?.dataset[draft.side]) {
+      // The agent needs the line's number in the revision that it will correct.
+      draft.line = Number(line.dataset[draft.side]);
+      draft.revision = change.revision;
+      saveDraft(draft);
+    }
     const box = createDraftBox(draft, line);
     if (line) {
       insertBelow(line, box);

@@ -62,6 +62,7 @@ addShortcuts({
   "c": commentAtCursor,
   "v": () => findCurrentFile()?.querySelector(".viewed input").click(),
   "s": () => find("[data-layout][aria-pressed=false]")?.click(),
+  "l": () => find("#toggle-list")?.click(),
   "w": () => find("[data-scope][aria-pressed=false]")?.click(),
   "r": () => find("#request-changes")?.click(),
   "d": () => find('[data-call="change.drop"]')?.click(),

@@ -88,11 +88,29 @@ async function reject() {
   document.getElementById("next-change")?.focus();
 }
 
+function toggleList() {
+  sessionStorage.setItem("hidesList", document.body.classList.toggle("hides-list"));
+}
+
+// Each change is a page of its own. The list stays as the user has left it, unless the open change would be out of sight.
+function restoreList() {
+  const link = document.querySelector(".entries [aria-current]");
+  if (!link || !document.querySelector(".pane").checkVisibility()) return;
+  history.replaceState(null, "", link.href); // a reload opens this change, even if the server has chosen it
+  document.body.classList.toggle("hides-list", sessionStorage.getItem("hidesList") === "true");
+  const list = link.closest(".entries");
+  const top = Number(sessionStorage.getItem("listTop"));
+  const isInSight = link.offsetTop >= top && link.offsetTop + link.offsetHeight <= top + list.clientHeight;
+  list.scrollTop = isInSight ? top : link.offsetTop - list.clientHeight / 2;
+  addEventListener("pagehide", () => sessionStorage.setItem("listTop", list.scrollTop));
+}
+
 addEventListener("click", (event) => {
   const button = event.target.closest("button");
   const isDeliberate = event.detail === 0 || (event.detail === 1 && isAttended); // 0: a key has pressed it
   if (button?.id === "approve" && isDeliberate && mayApprove()) approve(button);
   if (button?.id === "request-changes") openRejection();
+  if (button?.id === "toggle-list") toggleList();
 });
 addEventListener("pointermove", () => (isAttended = true));
 addEventListener("pointerdown", (event) => (isAttended ||= event.pointerType !== "mouse"));
@@ -126,9 +144,4 @@ forgetOldNotes();
 showLocalState();
 sessionStorage.removeItem("approved");
 if (approvedBefore) setText(document.getElementById("toast"), `Approved ${approvedBefore}`);
-const currentLink = document.querySelector(".entries [aria-current]");
-if (currentLink && document.querySelector(".pane").checkVisibility()) {
-  history.replaceState(null, "", currentLink.href); // a reload opens this change, even if the server has chosen it
-  const list = document.querySelector(".entries");
-  list.scrollTop = currentLink.offsetTop - list.clientHeight / 2;
-}
+restoreList();

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from html import escape
 from itertools import groupby, zip_longest
+from math import ceil
 from typing import TYPE_CHECKING, NamedTuple
 
 from markupsafe import Markup
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from claudebench.work.review.diff.model import PatchHunk, PatchLine
 
 CHUNK_ROWS = 50  # review.css has the height of a full chunk
+INDENT_WIDTH = 4
+INDENT_LEVELS = 3  # review.css indents the continuation of a wrapped line by up to this many
 UNUSUAL_RUN = re.compile(r"[^\t -~]+")
 # Python calls these printable, but they have no shape: fillers, variation selectors and the like.
 BLANK = re.compile(r"[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
@@ -51,7 +54,7 @@ def render_hunks(hunks: list[PatchHunk], spans: list[HunkSpans] | None, *, is_sp
         hunk_spans = spans[index] if spans else [[TextSpan(line.text)] for line in hunk.lines]
         codes = [_render_code(line_spans, is_crlf=is_crlf) for line_spans in hunk_spans]
         lines = list(map(RenderedLine, hunk.lines, codes))
-        rows.append(f'<div class="hunk">{_render_text(hunk.header)}{" · CRLF" if is_crlf else ""}</div>')
+        rows.append(f'<div class="hunk clip">{_render_text(hunk.header)}{" · CRLF" if is_crlf else ""}</div>')
         rows += _pair_lines(lines) if is_split else map(_render_line, lines)
     chunks = []
     for start in range(0, len(rows), CHUNK_ROWS):
@@ -75,7 +78,10 @@ def _render_line(rendered: RenderedLine, *, is_twin: bool = False) -> str:
     line = rendered.line
     numbers = f'data-old="{line.old_number or ""}" data-new="{line.new_number or ""}"'
     note = f"<small>{_render_text(line.note)}</small>" if line.note else ""
-    return f'<div class="ln {"twin" if is_twin else line.kind}" {numbers}><code>{rendered.code}</code>{note}</div>'
+    classes = "twin" if is_twin else line.kind
+    if indent := len(line.text) - len(line.text.lstrip(" ")):
+        classes += f" indent-{min(ceil(indent / INDENT_WIDTH), INDENT_LEVELS)}"
+    return f'<div class="ln {classes}" {numbers}><code>{rendered.code}</code>{note}</div>'
 
 
 def _render_code(spans: list[TextSpan], *, is_crlf: bool) -> str:

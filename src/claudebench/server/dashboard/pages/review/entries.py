@@ -38,24 +38,24 @@ class ReviewEntry:
         return f"{self.workspace}-{self.record.id or self.item.id}"
 
     @property
-    def is_mergeable(self) -> bool:
-        """Whether the change waits for a merge."""
-        return self.item.is_mergeable and not self.record.is_unpushed
+    def position(self) -> tuple[str, int]:
+        """The sort key within a group: the workspace, then the task number."""
+        return self.workspace, int(self.task.id.removeprefix("t-")) if self.task else 0
 
     @property
     def is_approved(self) -> bool:
         """Whether the change waits for a merge, and the user has approved it."""
-        return self.is_mergeable and bool(self.record.approved_by)
+        return self.item.is_mergeable and bool(self.record.approved_by)
 
     @property
     def is_undecided(self) -> bool:
         """Whether the change waits for the user's approval."""
-        return self.is_mergeable and not self.record.approved_by
+        return self.item.is_mergeable and not self.record.approved_by
 
     @property
     def revision(self) -> int:
         """The landed revision to show, or 0 if the user must look at work that has not landed."""
-        is_stuck = self.item.group in {"check failed", "stopped"} and not self.is_mergeable
+        is_stuck = self.item.group in {"check failed", "stopped"} and not self.item.is_mergeable
         return 0 if is_stuck else self.record.landed_revision
 
     def offers(self, command: str) -> bool:
@@ -145,9 +145,10 @@ def requested_revision(page: PageRequest, parameter: str) -> int:
         return 0
 
 
-def _display_order(entry: ReviewEntry) -> tuple[int, str, int]:
-    group, number = entry.item.order
-    return group, entry.workspace, number
+def _display_order(entry: ReviewEntry) -> tuple[bool, int, tuple[str, int]]:
+    group_index, _ = entry.item.order
+    # A change that the user has just sent back stays in sight.
+    return entry.item.group not in {"landed", "rejected"}, group_index, entry.position
 
 
 async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeRecord], bool]:

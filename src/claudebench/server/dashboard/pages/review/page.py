@@ -17,7 +17,7 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
-from claudebench.work.change import LINE_COMMENT_CODE_MAX, LINE_COMMENT_TEXT_MAX, SeriesRecord
+from claudebench.work.change import LINE_COMMENT_CODE_MAX, LINE_COMMENT_TEXT_MAX, ONLY_LINE_COMMENTS, SeriesRecord
 from claudebench.work.review.items import count_groups
 
 if TYPE_CHECKING:
@@ -133,11 +133,10 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
 
 
 def _find_next_url(page: PageRequest, current: ReviewEntry, entries: list[ReviewEntry]) -> str:
-    position = next((index for index, entry in enumerate(entries) if entry.key == current.key), 0)
-    for entry in entries[position:] + entries[:position]:
-        if entry.is_undecided and entry.key != current.key:
-            return entry.url
-    return page.url("/review", summary=1)
+    undecided = [entry for entry in entries if entry.is_undecided and entry.key != current.key]
+    if not undecided:
+        return page.url("/review", summary=1)
+    return next((entry.url for entry in undecided if entry.position > current.position), undecided[0].url)
 
 
 def _list_dependants(entry: ReviewEntry, entries: list[ReviewEntry]) -> list[str]:
@@ -161,7 +160,8 @@ def _find_rejection(entry: ReviewEntry) -> str:
     if entry.task and entry.record.rejected_revision:
         for comment in reversed(entry.task.comments or []):
             if comment.text.startswith(REJECTION_PREFIX):
-                return comment.text.removeprefix(REJECTION_PREFIX)
+                reason = comment.text.removeprefix(REJECTION_PREFIX)
+                return "" if reason == ONLY_LINE_COMMENTS else reason
     return ""
 
 
