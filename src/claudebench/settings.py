@@ -132,7 +132,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Literal["on", "off"],
         Meta(
             description="when a question of an agent has waited for 20 seconds: a notification on the desktop of this "
-            "machine, and the bell of a terminal that shows `claudebench`"
+            "machine, and the bell of a terminal that shows `claudebench`. The end of a run is also notified"
         ),
     ] = "off"
     retain_days: Annotated[

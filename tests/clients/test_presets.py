@@ -84,7 +84,10 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
                 paused = await read_until(worker, "usage limit")
                 await eventually(is_released)
         landed, limited = [await client.call("task.get", id=each) for each in ("t-1", "t-2")]
+        parts = (await client.call("task.output", id="t-1", parts=True))["parts"]
 
+    for kind, text in (("message", "First try"), ("call", "rm broken"), ("check", "42-tests-fail")):
+        assert any(part["kind"] == kind and text in part["text"] for part in parts)
     assert (landed["status"], landed["result"]["check"]) == ("completed", "passed")
     assert (landed["result"]["files"], landed["result"]["summary"]) == (["login.py"], "The login works")
     assert git(user.repository, "rev-parse", "claudebench/landed") == landed["result"]["commit"]

@@ -24,6 +24,7 @@ from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.review.executor import executing_decisions
 from claudebench.work.review.items import GROUPS
+from claudebench.work.review.run_end import RunEndReporter
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
@@ -98,6 +99,9 @@ class WorkerReporter(StatusReporter, Protocol):
 
     def waiting(self, url: str) -> None:
         """Report that the worker waits for tasks until it is stopped."""
+
+    def summarise(self, text: str) -> None:
+        """Report what waits for the user at the end of a run."""
 
     def show(self) -> AbstractContextManager[object]:
         """Show the running tasks during the block."""
@@ -239,6 +243,7 @@ async def _start_merge_queue(
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
     repair = TargetRepair(runner)
+    run_end = RunEndReporter(client, reporter.summarise)
     attempts: set[asyncio.Task[Any]] = set()
 
     async def run_attempt(job: Job) -> dict[str, Any]:
@@ -249,6 +254,7 @@ async def _start_merge_queue(
             return await _run_and_report(client, repair.run, reporter, job, is_revision=await runner.is_revision(job))
         finally:
             attempts.remove(attempt)
+            run_end.record_attempt(job)
 
     loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max)
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
@@ -261,9 +267,11 @@ async def _start_merge_queue(
                 runner.lander.running(),
                 trimming_idle_worktrees(worktrees, client),
                 executing_decisions(queue, reporter.announce) as executor,
+                run_end.watching(loop),
             ):
                 await executor.wait_until_idle()  # a waiting merge can evict changes, whose tasks belong to this run
                 yield loop
+            await run_end.finish(is_stopped=loop.is_stopping)
     finally:
         # After a second stop signal, attempts are still closing their worktrees. They must not be left to
         # `asyncio.run`: it also cancels the internal task that starts a subprocess, and then waits for ever.

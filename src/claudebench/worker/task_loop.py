@@ -197,6 +197,15 @@ class TaskLoop:
         """How many jobs run now."""
         return len(self._jobs)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no job runs, and the server has all outcomes."""
+        return not self._jobs and not self._unsent_outcomes
+
+    async def expects_task(self) -> bool:
+        """Return whether this loop may soon get a task."""
+        return await expects_task(self._client, self._registration, self.skipped_agents)
+
     def throttle(self, jobs_max: int | None, *, is_awaited: bool = True) -> None:
         """Claim only while fewer than `jobs_max` jobs run. 0 pauses the loop, and None removes the limit.
 
@@ -243,10 +252,9 @@ class TaskLoop:
             if self._is_shared:
                 await self._warn_of_unserved_members()
             while True:
-                is_idle = not self._jobs and not self._unsent_outcomes
-                if is_idle and self.is_stopping:
+                if self.is_idle and self.is_stopping:
                     break
-                if is_idle and until_empty and await self._is_out_of_work():
+                if self.is_idle and until_empty and await self._is_out_of_work():
                     break
                 # Send the finished jobs' outcomes and claim tasks, or wait until a job ends or a task arrives.
                 await self._exchange(WAIT_UNTIL_EMPTY_MS if until_empty else WAIT_MS)
@@ -291,7 +299,7 @@ class TaskLoop:
             return False
         self._next_check_s = monotonic() + PAUSED_CHECK_S if is_paused else 0.0
         try:
-            is_task_expected = await expects_task(self._client, self._registration, self.skipped_agents)
+            is_task_expected = await self.expects_task()
         except (RateLimited, TimedOut, Unavailable):
             is_task_expected = True
         return not (is_task_expected or self._jobs or self._unsent_outcomes)  # a job may have started meanwhile

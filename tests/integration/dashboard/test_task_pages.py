@@ -9,11 +9,14 @@ from typing import TYPE_CHECKING
 import pytest
 import pytest_asyncio
 from tests.support.pages import read_page
+from tests.support.sample_changes import begin_task
 
+from claudebench.server.dashboard.conversation import ENTRIES_SHOWN
 from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -99,3 +102,24 @@ async def test_a_cancelled_task_is_not_shown_as_failed(browser: RawClient) -> No
     assert "cancelled the task" in page
     assert "not wanted" in page
     assert not re.search("Failed|#i-failed", page.partition("</main>")[0])
+
+
+async def test_a_conversation_is_masked_and_limited(tmp_path: Path) -> None:
+    """A secret that is split between two reports is masked, and early entries appear only on request."""
+    async with serve(tmp_path / "data") as server, server.client() as client:
+        held = await begin_task(client, "Sort orders", changedFiles="of a wrong type")
+        for text in (
+            "The first words\n",
+            *["more\n"] * ENTRIES_SHOWN,
+            "Use ghp_0123456789abcdefgh",
+            "ijklmnopqrstuvwxyz\n",
+        ):
+            await client.call("task.report", **held, kind="message", output=text)
+        await client.call("task.output", id="t-1")  # waits for the SQL record
+        latest = await read_page(client, "/tasks/default/t-1")
+        whole = await read_page(client, "/tasks/default/t-1?all=1")
+
+    assert "Show 2 earlier" in latest
+    assert "The first words" not in latest
+    assert "The first words" in whole
+    assert "ijklmnop" not in whole

@@ -262,6 +262,7 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
         {"series": "s", "term": 1, "outcomes": [{"id": "a" * 12, "state": "landed", "revision": 1}]},
         "change.landed",
     ),
+    ("change.end_run", {"summary": {}}, "change.run_ended"),
     ("task.complete", {"id": "t-1", "instanceId": "w"}, "task.completed"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),
     ("task.fail", {"id": "t-2", "instanceId": "w", "error": "no"}, "task.failed"),

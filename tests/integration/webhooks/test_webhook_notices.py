@@ -107,3 +107,28 @@ async def test_a_webhook_that_would_send_nothing_is_refused(server: Server) -> N
                 await operator.call("webhook.add", url="http://127.0.0.1:9999/", **params)
         with pytest.raises(NotFound, match="no member alcie"):
             await operator.call("webhook.add", url="http://127.0.0.1:9999/", format="slack", member="alcie")
+
+
+async def test_the_end_of_a_run_is_sent_to_its_user(server: Server) -> None:
+    """A member's webhook gets the notice about that member's run, with the command to type."""
+    async with open_team(server) as team, receiver() as ntfy:
+        bob = await team.add("bob")
+        await team.agents.call("change.end_run", summary={"waiting": 1})
+        await bob.agents.call("change.end_run", summary={"waiting": 7})
+        store = Connection(StoreAddress(socket=str(server.data_dir / "store.sock")))
+        await store.open()
+        make_older = """for _, name in ipairs(redis.call('HKEYS', KEYS[1])) do
+            local notice = cmsgpack.unpack(redis.call('HGET', KEYS[1], name))
+            notice.at_ms = notice.at_ms - 60000
+            redis.call('HSET', KEYS[1], name, cmsgpack.pack(notice)) end"""
+        await store.command("EVAL", make_older, 1, prefix(team.workspace) + KEYS["runnotices"].tail)
+
+        await team.client(server.operator_token, "runs").call(
+            "webhook.add", url=ntfy.url, format="ntfy", member=bob.name
+        )
+        await eventually(lambda: ntfy.requests)
+        await store.command("DEL", prefix(team.workspace) + KEYS["runnotices"].tail)
+        await store.close()
+
+    text = f"The run in {team.workspace} has ended: 7 changes wait for review; type: claudebench review --web"
+    assert [request.body.decode() for request in ntfy.requests] == [text]

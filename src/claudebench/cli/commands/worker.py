@@ -201,8 +201,6 @@ def _start(client: AsyncClient, plan: WorkerPlan, *, json: bool) -> int:
         has_succeeded = asyncio.run(run_worker(client, plan, WorkerDisplay(json=json)))
     except asyncio.CancelledError:  # by a second stop signal
         return 1
-    if plan.worktrees and not json:
-        output.print_note("to see what has landed and what needs you, type: claudebench review")
     return 0 if has_succeeded else 1
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
-from claudebench.machine.workspace import shorten_workspaces
+from claudebench.machine.workspace import shorten_workspaces, without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -222,7 +222,7 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
 
 
 def read_alerts(client: TerminalClient) -> list[str]:
-    """Return the alert lines: data loss, destructive calls, halts, paused workers, and tasks with a question."""
+    """Return the alert lines: data loss, destructive calls, halts, paused workers, questions, and waiting changes."""
     problems = client.call("problem.list", allWorkspaces=True, limit=ALERTS_PER_KIND_MAX)
     own_member = read_identity(client).member if problems["asking"] else ""
     asking_tasks = [task for task in problems["asking"][:ALERTS_PER_KIND_MAX] if task.get("member", "") == own_member]
@@ -233,7 +233,23 @@ def read_alerts(client: TerminalClient) -> list[str]:
     alerts += map(describe_halt, client.call("agent.list_halts")["halts"])
     alerts += map(_describe_pause, problems["pauses"])
     alerts += map(_describe_task_question, asking_tasks)
-    return alerts
+    return alerts + describe_reviews(client, problems)
+
+
+def describe_reviews(client: TerminalClient, problems: dict[str, Any]) -> list[str]:
+    """Return a line for the first workspaces in which changes wait for the user, from a reply of `problem.list`."""
+    if not problems.get("changeGroups"):
+        return []
+    import msgspec
+
+    from claudebench.work.review import waiting
+
+    all_groups = msgspec.convert(problems["changeGroups"], list[waiting.ChangeGroup])
+    lines = []
+    for workspace, groups in waiting.waiting_by_workspace(all_groups, read_identity(client).member).items():
+        clause = waiting.describe_waiting(waiting.count_waiting(groups))
+        lines.append(f"{clause} in {without_hash(workspace)}; type there: {waiting.REVIEW_COMMAND}")
+    return lines[:ALERTS_PER_KIND_MAX]
 
 
 def _describe_destruction(destruction: dict[str, Any]) -> str:

@@ -41,6 +41,11 @@ class WorkerDisplay:
         if self.has_screen:
             output.print_note(f"waits for tasks at {url}; Ctrl-C ends it")
 
+    def summarise(self, text: str) -> None:
+        if not self._json:
+            with suppress(OSError):
+                output.print_note(text)
+
     def show(self) -> AbstractContextManager[object]:
         """Show the live screen during the block, if there is one."""
         if not self.has_screen:

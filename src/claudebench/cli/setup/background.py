@@ -207,6 +207,8 @@ def status(data_dir: str | None, json: bool) -> int:
             output.print_text(attention["loss"])
         if attention:
             _print_attention(attention["halts"], attention["questions"])
+        for line in attention.get("reviews", ()):
+            output.print_text(line)
         if watching:
             output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
     return 0 if server["running"] else errors.UNREACHABLE
@@ -241,16 +243,20 @@ def _describe_watching() -> str:
 
 
 def _read_attention(url: str) -> dict[str, Any]:
-    """Return what needs the user's attention: `halts`, `questions` and any `loss`. Return {} if a call fails."""
+    """Return what needs the user: `halts`, `questions`, and any `loss` or `reviews`. Return {} if a call fails."""
     from claudebench.cli.client import connect
+    from claudebench.cli.screen.pages import describe_reviews
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
         attention = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
-        loss = client.call("problem.list", limit=1).get("loss")
+        problems = client.call("problem.list", allWorkspaces=True, limit=1)
+        reviews = describe_reviews(client, problems)
     except ClaudeBenchError:
         return {}
-    if loss:
+    if reviews:
+        attention["reviews"] = reviews
+    if loss := problems.get("loss"):
         attention["loss"] = loss
     return attention
 

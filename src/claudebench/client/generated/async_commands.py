@@ -11,25 +11,25 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack
 from claudebench.client.command_group import AsyncCommandGroup, given
 from claudebench.client.generated.types import (
     AddedTasks, Answer, AnswerList, AnsweredCallList, AnsweredQuestion, AuditAcceptResult, AuditPage,
-    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeFinishResult,
-    ChangeMergeResult, ChangeOutcome, ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision, ChangedMember,
-    CircuitInfo, CircuitPage, CodeChange, CommandLimits, Commands, CommentedTask, ComponentStatuses, ConfigDecision,
-    ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult, DeliveredMessage, DeniedCalls,
-    Document, EmitResult, EndedSession, EventListResult, EventSearchResult, EventWaitResult, ExecutorLease,
-    FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList, HaltResult, Health,
-    HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances, InstructionProgress,
-    LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment, LockList, LockState, LossReview, MemberList, Metrics,
-    NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList, RecentActivity,
-    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
-    ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule,
-    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord,
-    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
-    StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog,
-    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
-    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
-    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    AuditVerifyResult, Batch, BatchList, BudgetCheck, BudgetLimit, BudgetList, ChangeConfirmResult, ChangeEndRunResult,
+    ChangeFinishResult, ChangeMergeResult, ChangeOutcome, ChangePage, ChangeRecord, ChangeRecordResult, ChangeRevision,
+    ChangedMember, CircuitInfo, CircuitPage, CodeChange, CommandLimits, Commands, CommentedTask, ComponentStatuses,
+    ConfigDecision, ConsumerGroupDropResult, ConsumerGroupLags, DeadLetterListResult, DeadLetterResult,
+    DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult, EventSearchResult,
+    EventWaitResult, ExecutorLease, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList,
+    HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances,
+    InstructionProgress, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment, LockList, LockState, LossReview,
+    MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList,
+    RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit,
+    ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport,
+    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding,
+    SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
+    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task,
+    TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
+    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo,
+    TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult,
+    UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails,
+    WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -240,6 +240,14 @@ class AsyncChangeCommands(AsyncCommandGroup):
             "change.drop", ChangeRecord, options, id=id, landed=landed, series=series, instanceId=instance_id,
             digest=digest, reason=reason,
         )
+
+    async def end_run(
+        self, *, waiting: int | None = None, asking: int | None = None, failed: int | None = None,
+        idle_ms: int | None = None, **options: Unpack[CallOptions],
+    ) -> ChangeEndRunResult:
+        """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
+        summary = given(waiting=waiting, asking=asking, failed=failed)
+        return await self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms)
 
     async def finish_drop(
         self, series: str, term: int, id: str, is_merged: bool, **options: Unpack[CallOptions],

@@ -299,9 +299,25 @@ class ChangeConfirmResult(ApiType, kw_only=True):
     refused: list[str]
 
 
+class ChangeEndRunResult(ApiType, kw_only=True):
+    """`notified` is false if the user has had a notice since the worker's last task ended."""
+
+    notified: bool
+
+
 class ChangeFinishResult(ApiType, kw_only=True):
     """The reply to an executor's report. It has no fields."""
 
+
+
+class ChangeGroup(ApiType, kw_only=True):
+    """One user's open changes in one stage. `member` is '' for the server's owner, and `oldest` has up to four."""
+
+    workspace: str
+    member: str
+    stage: str
+    count: int
+    oldest: list[ChangeTitle]
 
 
 class ChangeMergeResult(ApiType, kw_only=True):
@@ -409,6 +425,13 @@ class ChangeRevision(ApiType, kw_only=True):
     epoch: int | None = None
     digest: str | None = None
     """The user's request to merge this digest must stand"""
+
+
+class ChangeTitle(ApiType, kw_only=True):
+    """A change in a list. `id` is its task's id, or its own if it has no task."""
+
+    id: str
+    title: str
 
 
 class ChangedMember(ApiType, kw_only=True):
@@ -1374,6 +1397,7 @@ class Problems(ApiType, kw_only=True):
     """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
 
     `loss` describes the changes that the store has lost in any workspace, until the operator accepts that; else ''.
+    `change_groups` counts the oldest 1,000 open changes of each workspace.
     """
 
     tasks: list[FailedTask]
@@ -1384,6 +1408,8 @@ class Problems(ApiType, kw_only=True):
     loss: str
     destroyed: list[DestroyedWork]
     changes: list[SetAsideChange]
+    change_groups: list[ChangeGroup]
+    run_notices: list[RunNotice]
 
 
 class Question(ApiType, kw_only=True):
@@ -1597,6 +1623,15 @@ class RevokedAnswer(ApiType, kw_only=True):
     covers: str
 
 
+class RunNotice(ApiType, kw_only=True):
+    """The notice about a user's run that has ended in the last ten minutes. `at_ms` is a Unix time."""
+
+    workspace: str
+    member: str
+    at_ms: int
+    text: str
+
+
 class RunReport(ApiType, kw_only=True):
     """What the server knows about one run of a program."""
 
@@ -1611,6 +1646,17 @@ class RunReport(ApiType, kw_only=True):
     """A call that did not run for lack of an approval"""
     instance_id: str | None = None
     """The session of its agent"""
+
+
+class RunSummary(ApiType, kw_only=True):
+    """What a worker's run has left for its user."""
+
+    waiting: int = 0
+    """Changes that wait for review"""
+    asking: int = 0
+    """Tasks that wait for an answer"""
+    failed: int = 0
+    """Tasks that failed during the run"""
 
 
 class SavedCall(ApiType, kw_only=True):

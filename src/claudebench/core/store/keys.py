@@ -253,6 +253,7 @@ KEYS: dict[str, Key] = {
             "`waits`, `waitMs`: counts and total durations. `batch`: a hash of the last shared check.",
         ),
         Key("series", "series", "hash", "The merge queue's series: name -> record (MessagePack). At most 1,000."),
+        Key("runnotices", "run_notices", "hash", "The notice about each user's last run: user -> MessagePack."),
         Key("seriesage", "series_age", "zset", "When each series was last written."),
         Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),
         Key("done", "done", "string", "A bitmap. Bit n is set if task n was completed, even if it was later deleted."),

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import html
-import sys
-from asyncio.subprocess import DEVNULL, PIPE
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from claudebench.core.background import every
-from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.core.telemetry.desktop import show_notification
 from claudebench.errors import quote_name
 from claudebench.identity import OWN_AGENT
 from claudebench.settings import NOTIFY_AFTER_MS
@@ -23,15 +20,7 @@ if TYPE_CHECKING:
     from claudebench.domains.approvals.model import Question
 
 CHECK_EVERY_S = 2.0
-SHOWN_WITHIN_S = 10.0
 CALL_SHOWN = 200  # characters
-ERROR_SHOWN = 300  # characters
-APPLE_SCRIPT = (
-    "on run argv",
-    "display notification (item 2 of argv) with title (item 1 of argv)",
-    "end run",
-)
-_warn = ThrottledLog.to_log("warning")
 
 
 @dataclass(slots=True)
@@ -78,24 +67,3 @@ def describe_questions(questions: list[Question]) -> tuple[str, str]:
         call = f"{call[:CALL_SHOWN]}... (cut off)"
     reason = " ".join(first.reason.split())
     return title, f"{call}\n{reason}\nclaudebench approval list"
-
-
-async def show_notification(title: str, text: str) -> None:
-    """Show a notification on the desktop. If this fails, log how to correct it."""
-    if sys.platform == "darwin":
-        script = (part for line in APPLE_SCRIPT for part in ("-e", line))
-        command = ("osascript", *script, title, text)
-    else:
-        command = ("notify-send", "--app-name=ClaudeBench", "--", title, html.escape(text, quote=False))
-    try:
-        process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE)
-        async with asyncio.timeout(SHOWN_WITHIN_S):
-            _, errors = await process.communicate()
-    except TimeoutError:
-        process.kill()
-        _warn("cannot show notifications: the desktop does not reply")
-    except OSError:
-        _warn(f"cannot show notifications: install {command[0]}, or set notify to off")
-    else:
-        if process.returncode:
-            _warn("cannot show notifications", error=errors.decode(errors="replace").strip()[:ERROR_SHOWN])

@@ -21,6 +21,7 @@ from claudebench.domains.sessions.model import read_text_start
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.model import TaskQuestion
 from claudebench.domains.tasks.stored_task import read_question
+from claudebench.work.review.waiting import ChangeGroup, ChangeTitle
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -114,10 +115,20 @@ class SetAsideChange(msgspec.Struct, rename="camel", omit_defaults=True):
     member: str = ""
 
 
+class RunNotice(msgspec.Struct, rename="camel"):
+    """The notice about a user's run that has ended in the last ten minutes. `atMs` is a Unix time."""
+
+    workspace: str
+    member: str
+    at_ms: int
+    text: str
+
+
 class Problems(msgspec.Struct, rename="camel"):
     """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
 
     `loss` describes the changes that the store has lost in any workspace, until the operator accepts that; else ''.
+    `changeGroups` counts the oldest 1,000 open changes of each workspace.
     """
 
     tasks: list[FailedTask]
@@ -128,6 +139,8 @@ class Problems(msgspec.Struct, rename="camel"):
     loss: str
     destroyed: list[DestroyedWork]
     changes: list[SetAsideChange]
+    change_groups: list[ChangeGroup]
+    run_notices: list[RunNotice]
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +152,7 @@ class ProblemStore:
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
         reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
-        tasks, circuits, groups, pauses, asking, lost, changes = reply
+        tasks, circuits, groups, pauses, asking, lost, changes, change_groups, notices = reply
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],
             circuits=[
@@ -155,7 +168,16 @@ class ProblemStore:
             loss="",
             destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
             changes=[SetAsideChange(workspace, *(field.decode() for field in change)) for change in changes],
+            change_groups=[_change_group(workspace, *group) for group in change_groups],
+            run_notices=[
+                RunNotice(workspace, member.decode(), at_ms, text.decode()) for member, at_ms, text in notices
+            ],
         )
+
+
+def _change_group(workspace: str, member: bytes, stage: Any, count: int, oldest: list[list[bytes]]) -> ChangeGroup:
+    titles = [ChangeTitle(id_.decode(), title.decode()) for id_, title in oldest]
+    return ChangeGroup(workspace, member.decode(), stage.decode(), count, titles)
 
 
 def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:
@@ -207,6 +229,8 @@ async def list_(
         loss="" if context.identity.workspaces else health.health_checks["loss"](),
         destroyed=sorted(destroyed, key=lambda work: work.age_ms),
         changes=[change for report in reports for change in report.changes],
+        change_groups=[group for report in reports for group in report.change_groups],
+        run_notices=[notice for report in reports for notice in report.run_notices],
     )
 
 
@@ -239,6 +263,8 @@ EXAMPLES = {
                     "loss": "",
                     "destroyed": [],
                     "changes": [],
+                    "changeGroups": [],
+                    "runNotices": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

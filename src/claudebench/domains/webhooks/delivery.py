@@ -94,7 +94,7 @@ class WebhookSubscriptions:
         ]
         if not notice_webhooks:
             return
-        questions = await self._read_questions()
+        questions = await self._read_questions(given_ms())
         for workspace, webhook in notice_webhooks:
             covered_ms = self._covered_ms.get(webhook.doc.nonce, 0)
             origin = Origin(workspace, given_ms=given_ms())
@@ -104,10 +104,10 @@ class WebhookSubscriptions:
                 self.store.connection.idle.wake()  # questions become due without a write that would wake the server
                 self._covered_ms[webhook.doc.nonce] = await self.store.create_notice(origin, webhook.id, times_ms)
 
-    async def _read_questions(self) -> list[WaitingQuestion]:
+    async def _read_questions(self, given_ms: str) -> list[WaitingQuestion]:
         """Return the open questions of recently changed workspaces, oldest first."""
         workspaces = await self.workspaces.recently_changed(OWN_AGENT)
-        per_workspace = await asyncio.gather(*map(self.store.list_needs, workspaces))
+        per_workspace = await asyncio.gather(*(self.store.list_needs(name, given_ms) for name in workspaces))
         return sorted(chain(*per_workspace))
 
     async def _describe_notice(self, webhook: StoredWebhook, event: Event) -> str:
@@ -115,10 +115,11 @@ class WebhookSubscriptions:
         after_ms = event.data["afterMs"]
         until_ms = event.data["untilMs"]
         lines = []
-        for question in await self._read_questions():
+        for question in await self._read_questions(str(until_ms)):  # a run's notice does not expire during retries
             if after_ms < question.since_ms <= until_ms and question.is_for(webhook.doc):
                 asker = question.instance_id or "A program"
-                lines.append(f"{asker} in {without_hash(question.workspace)} waits for your answer ({question.id}).")
+                waits = f"{asker} in {without_hash(question.workspace)} waits for your answer ({question.id})."
+                lines.append(question.run_notice or waits)
         text = "\n".join(lines[:NAMED_MAX])
         if len(lines) > NAMED_MAX:
             text += f"\nAnd {len(lines) - NAMED_MAX} more."

@@ -85,13 +85,17 @@ class WebhookSpec(msgspec.Struct, rename="camel"):
 
 
 class WaitingQuestion(NamedTuple):
-    """A question that waits for a user's answer. `id` is an approval's id (q-7) or the id of a task that asks (t-7)."""
+    """A question that waits for a user's answer. `id` is an approval's id (q-7) or the id of a task that asks (t-7).
+
+    The end of a run is reported in the same way. It has only a `run_notice`, which is its whole text.
+    """
 
     since_ms: int
     workspace: str
     id: str
     instance_id: str
     member: str
+    run_notice: str = ""
 
     def is_for(self, spec: WebhookSpec) -> bool:
         """Return whether a webhook reports this question. A webhook without a member reports all questions."""

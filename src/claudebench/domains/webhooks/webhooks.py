@@ -139,13 +139,10 @@ class WebhookStore:
         _, is_new = await self.connection.change(DISABLE, origin, id_, _encode(reason))
         return bool(is_new)
 
-    async def list_needs(self, workspace: str) -> list[model.WaitingQuestion]:
-        """Return the questions that need a user's answer."""
-        rows = await self.connection.run(NEEDS, workspace)
-        return [
-            model.WaitingQuestion(since_ms, workspace, id_.decode(), instance_id.decode(), member.decode())
-            for since_ms, id_, instance_id, member in rows
-        ]
+    async def list_needs(self, workspace: str, given_ms: str) -> list[model.WaitingQuestion]:
+        """Return the questions that need a user's answer, and the runs that have just ended."""
+        rows = await self.connection.run(NEEDS, workspace, given_ms)
+        return [model.WaitingQuestion(since_ms, workspace, *map(bytes.decode, fields)) for since_ms, *fields in rows]
 
     async def create_notice(self, origin: Origin, id_: str, times_ms: list[int]) -> int:
         """Append a notice if a question asked at one of `times_ms` is due. Return the newest time that is covered."""

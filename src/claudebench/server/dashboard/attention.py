@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
@@ -12,6 +12,8 @@ from claudebench.errors import join_names
 from claudebench.identity import member_of
 from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
+from claudebench.work.model import TAKEN_OVER
+from claudebench.work.review.waiting import ChangeGroup, count_waiting, describe_waiting, waiting_by_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,12 +30,17 @@ if TYPE_CHECKING:
 FAILED_MAX = 100  # tasks of a workspace
 
 
-class AttentionItem(msgspec.Struct, frozen=True):
-    """An item that needs the user. `id` is the id of its element on the page `/`, and unique in all workspaces."""
+class AttentionItem(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An item that needs the user. `id` is the id of its element on the page `/`, and unique in all workspaces.
+
+    The browser counts an `alert`, and notifies the user of it. It only counts a `quiet` item, and only notifies of a
+    `notice`, which has no element.
+    """
 
     workspace: str
     id: str
     text: str
+    kind: Literal["alert", "quiet", "notice"] = "alert"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +66,25 @@ class Attention:
     def count_text(self) -> str:
         """The count as the navigation and the title show it. It is exact up to 99."""
         return str(self.count) if self.count < FAILED_MAX else f"{FAILED_MAX - 1}+"
+
+    @property
+    def review_count(self) -> int:
+        """The number of waiting changes on the review page, which also lists other members' changes."""
+        return count_waiting(self.problems.change_groups)
+
+    @property
+    def reviews(self) -> dict[str, list[ChangeGroup]]:
+        """The user's own waiting changes, by workspace."""
+        return waiting_by_workspace(self.problems.change_groups, self.member)
+
+    @property
+    def run_notices(self) -> list[AttentionItem]:
+        """The notices about the user's runs that have just ended."""
+        return [
+            AttentionItem(notice.workspace, f"run-{notice.workspace}-{notice.at_ms}", notice.text, "notice")
+            for notice in self.problems.run_notices
+            if notice.member == self.member
+        ]
 
     @property
     def own_agents(self) -> list[AgentRow]:
@@ -112,10 +138,10 @@ class Attention:
             yield AttentionItem(question.workspace, f"question-{question.workspace}-{question.id}", text)
         for task in self.problems.asking:
             id_ = f"asking-{task.workspace}-{task.id}-{task.epoch}"
-            yield AttentionItem(task.workspace, id_, f"{task.id} waits for your answer: {task.text}")
-        for change in self.problems.changes:
-            text = f"{change.task_id or change.id} is {change.state.replace('_', ' ')}: {change.title}"
-            yield AttentionItem(change.workspace, f"change-{change.workspace}-{change.id}", text)
+            text = f"{task.id} waits for your answer: {task.text}"
+            yield AttentionItem(task.workspace, id_, text, "quiet" if task.question.kind == TAKEN_OVER else "alert")
+        for workspace, groups in self.reviews.items():  # quiet, because the end of the run brings the one notice
+            yield AttentionItem(workspace, f"review-{workspace}", describe_waiting(count_waiting(groups)), "quiet")
         for agent in self.asking_agents:
             workspace = agent.session.workspace
             name = agent.session.instance_id
@@ -160,7 +186,6 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
-    problems.changes = [change for change in problems.changes if change.member == member]
     if not page.identity.may_change(member=""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []

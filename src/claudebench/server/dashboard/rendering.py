@@ -24,7 +24,6 @@ from claudebench.server.dashboard.charts import bars, lane, legend, sparkline
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.dashboard.page import KEYS, SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.transports.http import HttpResponse
-from claudebench.work.review.items import split_diff
 
 if TYPE_CHECKING:
     from claudebench.server.dashboard.attention import Attention
@@ -121,7 +120,7 @@ def _environment() -> Environment:
     )
     environment.globals |= {"asset": asset_url, "icon": icon, "since": since, "clock": clock}
     environment.globals |= {"bars": bars, "lane": lane, "legend": legend, "sparkline": sparkline}
-    environment.globals |= {"split_diff": split_diff, "member_of": member_of, "count_noun": count_noun}
+    environment.globals |= {"member_of": member_of, "count_noun": count_noun}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
     return environment

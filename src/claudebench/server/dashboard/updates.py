@@ -125,8 +125,8 @@ class UpdateFeed:
         while True:
             with suppress(ClaudeBenchError):  # the other task reports it
                 attention = await read_attention(PageRequest(self._app, workspace="", identity=self._viewer, path="/"))
-                items = [AttentionItem(item.workspace, item.id, item.text[:TEXT_MAX]) for item in attention.items]
-                self._send_changed("attention", items)
+                items = [msgspec.structs.replace(item, text=item.text[:TEXT_MAX]) for item in attention.items]
+                self._send_changed("attention", items + attention.run_notices)
             await asyncio.sleep(ATTENTION_EVERY_S)
 
     async def _read_written(self) -> dict[str, int]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 import structlog
 
-from claudebench.domains.approvals.notices import show_notification
+from claudebench.core.telemetry.desktop import show_notification
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,7 +45,7 @@ async def test_a_notification_that_fails_is_logged(
     if problem:
         (tmp_path / "notify-send").write_text(f"#!/bin/sh\necho {problem} >&2; exit 1\n")
         (tmp_path / "notify-send").chmod(0o755)
-    monkeypatch.setattr("claudebench.domains.approvals.notices._warn", structlog.get_logger().warning)
+    monkeypatch.setattr("claudebench.core.telemetry.desktop._warn", structlog.get_logger().warning)
 
     with structlog.testing.capture_logs() as logs:
         await show_notification(TITLE, TEXT)

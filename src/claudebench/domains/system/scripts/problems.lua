@@ -1,10 +1,10 @@
 -- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
--- uses  circuit task changes
+-- uses  circuit task changes change_groups run_notices
 -- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions, losses, changes}.
+-- Returns {tasks, circuits, groups, pauses, questions, losses, changes, groups of changes, run notices}.
 -- A change is {id, task id, title, state, member}. A task is {n, text, agent, error, attempts,
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
@@ -73,4 +73,4 @@ for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
   local is_retried = t and not finished(t)
   if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.title, c.state, c.member or ''} end
 end
-return {tasks, circuits, groups, pauses, questions, losses, changes}
+return {tasks, circuits, groups, pauses, questions, losses, changes, group_changes(), recent_run_notices()}

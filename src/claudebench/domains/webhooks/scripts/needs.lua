@@ -1,8 +1,10 @@
--- needs: returns the questions that wait for a user: those about tool calls, and those about tasks.
+-- needs: returns what waits for a user: questions about tool calls and tasks, and the notices of ended runs.
 --
--- uses  task
+-- uses  task run_notices
 -- KEYS  questions question asking task
+-- ARGV  given_ms
 -- Returns {{ms at which it was asked, id of the question or task, instance, member}, ...}: the newest of each kind.
+-- A notice has no id and no instance, and its text follows.
 local NEEDS_MAX = 1000
 local ids_and_times = redis.call('ZREVRANGE', k_questions, 0, NEEDS_MAX - 1, 'WITHSCORES')
 local needs = {}
@@ -15,5 +17,9 @@ end
 for _, n in ipairs(redis.call('ZREVRANGE', k_asking, 0, NEEDS_MAX - 1)) do
   local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
   needs[#needs + 1] = {question.at, 't-' .. n, question.by, member_in(load_task(n).sig)}
+end
+for _, notice in ipairs(recent_run_notices()) do
+  local member, at_ms, text = unpack(notice)
+  needs[#needs + 1] = {at_ms, '', '', member, text}
 end
 return needs

@@ -17,6 +17,8 @@ from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
+from claudebench.work.model import TAKEN_OVER
+from claudebench.work.review.waiting import WAITING_STAGES, ChangeGroup, ChangeTitle, count_waiting, describe_waiting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -27,6 +29,23 @@ if TYPE_CHECKING:
 
 HOUR_MS = 3_600_000
 USAGE_DAYS = 14
+QUEUE_COLUMNS = {
+    "Working": {"working"},
+    "Queued": {"queued"},
+    "Checking": {"checking"},
+    "In repair": {"in_repair"},
+    "Landed": {"landed", "approved", "merge_requested", "merge_failed"},
+}
+"""The stages that each column of the merge queue shows."""
+CHANGES_SHOWN = 4  # in a column
+
+
+class QueueColumn(NamedTuple):
+    """A column of the merge queue. `changes` are the first of `total`, each with its workspace."""
+
+    title: str
+    total: int
+    changes: list[tuple[str, ChangeTitle]]
 
 
 class Pending(NamedTuple):
@@ -74,12 +93,25 @@ async def read_now(page: PageRequest) -> PageContent:
         "lanes": {(lane.workspace, lane.instance_id): lane.spans for lane in timeline.lanes},
         "lanes_begin_ms": page.now_ms - TIMELINE_MS,
         "total": total,
+        "queue_columns": queue_columns,
+        "describe_waiting": describe_waiting,
+        "waiting_stages": WAITING_STAGES,
         "summarise": summarise,
         "describe_work": describe_work,
         "running_agents": running_agents,
         "halted_agents": halted_agents,
     }
     return PageContent("now.html", "Now", values)
+
+
+def queue_columns(all_groups: Sequence[ChangeGroup]) -> list[QueueColumn]:
+    """Return the columns of the merge queue, or none if it is empty."""
+    columns = []
+    for title, stages in QUEUE_COLUMNS.items():
+        groups = [group for group in all_groups if group.stage in stages]
+        changes = [(group.workspace, change) for group in groups for change in group.oldest]
+        columns.append(QueueColumn(title, sum(group.count for group in groups), changes[:CHANGES_SHOWN]))
+    return columns if any(column.total for column in columns) else []
 
 
 def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
@@ -106,6 +138,8 @@ def total(series: Sequence[int | None]) -> int | None:
 def summarise(attention: Attention, *, is_past: bool = False) -> str:
     """Return what needs the user as one sentence. With `is_past`, it continues "At 14:31, "."""
     clauses = [*_describe_waiting(attention, is_past=is_past), *_describe_failures(attention, is_past=is_past)]
+    if changes := sum(map(count_waiting, attention.reviews.values())):
+        clauses.append(f"{count_noun(changes, 'change')} waited for review" if is_past else describe_waiting(changes))
     text = join_names(clauses) or ("nothing needed you" if is_past else "nothing needs you")
     first_letter = text[0].lower() if is_past else text[0].upper()
     return first_letter + text[1:]
@@ -128,7 +162,9 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     if asking_agents := len(awaiting_approval) + len(attention.asking_agents):
         waits = "waits" if asking_agents == 1 else "wait"
         yield f"{count_noun(asking_agents, 'agent')} {'waited' if is_past else waits} for your answer"
-    if asking_tasks := len(problems.asking) - at_budget:
+    if taken_over := sum(task.question.kind == TAKEN_OVER for task in problems.asking):
+        yield f"{count_noun(taken_over, 'task')} {_to_be(taken_over, is_past=is_past)} taken over"
+    if asking_tasks := len(problems.asking) - at_budget - taken_over:
         has = "has" if asking_tasks == 1 else "have"
         yield f"{count_noun(asking_tasks, 'task')} {'had' if is_past else has} a question"
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):

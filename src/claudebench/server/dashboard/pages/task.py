@@ -1,4 +1,4 @@
-"""The page of one task: its change, its attempts, its path through the states, and a line for each event."""
+"""The page of one task: its conversation and changed files, and below them its attempts, states and events."""
 
 from __future__ import annotations
 
@@ -8,13 +8,24 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+import msgspec
+
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.domains.tasks.history import LEFT_OUT
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.machine.workspace import is_workspace
+from claudebench.server.dashboard.conversation import (
+    ENTRIES_MAX,
+    ENTRIES_SHOWN,
+    Conversation,
+    ConversationEntry,
+    build_conversation,
+)
 from claudebench.server.dashboard.formats import describe_json, describe_value
-from claudebench.server.dashboard.page import PageContent, read_change, read_record, read_saved_calls
+from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
+from claudebench.work.change import ChangeRecord, describe_progress
+from claudebench.work.model import ChangedFiles, CodeChange
 from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
@@ -24,6 +35,7 @@ if TYPE_CHECKING:
     from claudebench.domains.sessions.model import SessionDetails
     from claudebench.domains.tasks.history import TaskHistory
     from claudebench.domains.tasks.model import Task
+    from claudebench.domains.tasks.output import TaskOutputPart
     from claudebench.server.dashboard.page import PageRequest
 
 STATES = {
@@ -56,6 +68,7 @@ OUTCOMES = {
     "task.cancelled": "Cancelled",
     "task.released": "Released",
 }
+BOUNDARIES = {*OUTCOMES, "task.reopened"}  # the events that also appear in the conversation
 ICONS = {
     "task.created": ("pending", "quiet"),
     "task.claimed": ("in_progress", ""),
@@ -73,10 +86,16 @@ EVENTS_MAX = 1000
 EVENTS_SHOWN = 200
 SESSIONS_READ = 5
 SEARCHES_MAX = 10  # each reads 2,000 events
-OUTPUT_LINES = 40
-OUTPUT_PAGES = 8
+OUTPUT_PAGES = 30
 OUTPUT_WAIT_MS = 300
 AXIS_MIN_MS = 60_000
+
+
+class WorkerMetadata(msgspec.Struct, rename="camel"):
+    """What `claudebench work` keeps in a task's metadata. `agent` can name a model, as in `claude:haiku`."""
+
+    agent: str = ""
+    changed_files: ChangedFiles | None = None
 
 
 class TaskRow(NamedTuple):
@@ -238,7 +257,12 @@ async def read_task(page: PageRequest) -> PageContent:
             task = await _read_task(page, workspace, id_)
         case _:
             raise NotFound(f"there is no page at {page.path[:100]}")
-    events, output = await asyncio.gather(_read_events(page, workspace, task), _read_output(page, workspace, task))
+    events, record, usage = await asyncio.gather(
+        _read_events(page, workspace, task),
+        _read_change(page, workspace, id_),
+        page.read("usage.list", workspace, by=["model"], tasks=[id_]),
+    )
+    item = read_item(json.loads(encode_json(task)), record)
     all_attempts = read_attempts(events)
     attempts = all_attempts[-ATTEMPTS_SHOWN:]
     # The agents that attempted the task, the latest first and each only once.
@@ -246,10 +270,19 @@ async def read_task(page: PageRequest) -> PageContent:
     sessions = await _read_sessions(page, workspace, agents)
     holder = sessions.get(task.assigned_to or "") if task.status == "in_progress" else None
     is_open = task.status in {"pending", "in_progress"}
+    saved = await read_saved_calls(page, workspace, id_) if attempts else None
+    session = sessions.get(agents[0]) if agents else None
+    program = _read_metadata(task).agent or (item.change.agent if item.change else "")
+    agent, _, chosen_model = (session.session.agent if session else program).partition(":")
+    used_models = [row.group["model"] for row in usage.rows if row.requests and row.group["model"]]
     values = {
+        "agent": agent,
+        "model": ", ".join(used_models) or chosen_model,
+        "usage": usage.total,
+        "progress": describe_progress(record.state, record.reason) if record else "",
         "row": TaskRow(workspace, task),
         "task": task,
-        "item": read_item(json.loads(encode_json(task)), await read_change(page, workspace, id_)),
+        "item": item,
         "created_ms": unix_ms(task.created_at),
         "why": await page.read("task.why", workspace, id=id_) if is_open else None,
         "holder": holder.session if holder else None,
@@ -259,9 +292,9 @@ async def read_task(page: PageRequest) -> PageContent:
         "spans": _read_spans(page, attempts, holder),
         "history": list(describe_events(events[-EVENTS_SHOWN:])),
         "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
-        "files": _find_files(page, attempts, sessions),
-        "saved": await read_saved_calls(page, workspace, id_) if attempts else None,
-        "output": output,
+        "files": _collect_files(task, item.change, saved, _find_files(page, attempts, sessions)),
+        "saved": saved,
+        "conversation": await _read_conversation(page, workspace, task, events),
         "result": describe_json(task.result) if task.result else "",
     }
     if attempts:
@@ -304,20 +337,63 @@ async def _read_events(page: PageRequest, workspace: str, task: Task) -> list[Ev
     return events[::-1]
 
 
-async def _read_output(page: PageRequest, workspace: str, task: Task) -> str:
-    """Return the last lines of the output."""
-    text = ""
+async def _read_change(page: PageRequest, workspace: str, id_: str) -> ChangeRecord | None:
+    with suppress(NotFound):
+        return cast("ChangeRecord", await page.read("change.get", workspace, id=id_))
+    return None
+
+
+async def _read_conversation(
+    page: PageRequest, workspace: str, task: Task, events: Sequence[Event]
+) -> Conversation | None:
+    """Return the task's conversation, or None if the SQL record has not replied in time."""
+    try:
+        parts = await _read_output(page, workspace, task) if task.epoch else []
+    except ClaudeBenchError:
+        return None
+    boundaries = describe_events([event for event in events if event.type in BOUNDARIES])
+    notes = [
+        ConversationEntry(f"note-{line.id}", line.at_ms, "note", f"{line.agent} {line.text}") for line in boundaries
+    ]
+    limit = ENTRIES_MAX if "all" in page.query else ENTRIES_SHOWN
+    return await asyncio.to_thread(build_conversation, parts, task.comments or [], reversed(notes), limit)
+
+
+async def _read_output(page: PageRequest, workspace: str, task: Task) -> list[TaskOutputPart]:
+    parts: list[TaskOutputPart] = []
     after = ""
-    if not task.attempts:
-        return text
-    with suppress(ClaudeBenchError):
-        for _ in range(OUTPUT_PAGES):
-            part = await page.read("task.output", workspace, id=task.id, after=after, timeoutMs=OUTPUT_WAIT_MS)
-            text = "\n".join((text + part.text).splitlines()[-OUTPUT_LINES:])
-            after = part.next_after
-            if not part.has_more:
-                break
-    return text
+    for _ in range(OUTPUT_PAGES):
+        reply = await page.read("task.output", workspace, id=task.id, after=after, parts=True, timeoutMs=OUTPUT_WAIT_MS)
+        parts += reply.parts
+        after = reply.next_after
+        if not reply.has_more:
+            break
+    return parts
+
+
+def _read_metadata(task: Task) -> WorkerMetadata:
+    try:
+        return msgspec.json.decode(task.metadata, type=WorkerMetadata)
+    except msgspec.ValidationError:  # any client can write the metadata
+        return WorkerMetadata()
+
+
+def _collect_files(
+    task: Task, change: CodeChange | None, saved: SavedCallsSection | None, edited: list[str]
+) -> ChangedFiles:
+    """Return the task's changed files. A worker has them from git; for a session, hooks and snapshots show them."""
+    paths = [file.path for file in change.files] if change else []
+    count = change.file_count if change else 0
+    if paths and task.status == "completed":
+        return ChangedFiles(paths, count)
+    if running := _read_metadata(task).changed_files:
+        paths += running.paths
+        count = max(count, running.count)
+    elif not paths:
+        calls = saved.calls if saved and saved.calls else []
+        paths = [*edited, *(path for call in calls for path in call.paths)]
+    unique = sorted(set(paths))
+    return ChangedFiles(unique, max(count, len(unique)))
 
 
 async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str]) -> dict[str, SessionDetails]:
@@ -328,7 +404,7 @@ async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str
             return await page.read("session.get", workspace, id=agent)
 
     replies = await asyncio.gather(*map(read, agents))
-    return {agent: details for agent, details in zip(agents, replies, strict=True) if details}
+    return {agent: details for agent, details in zip(agents, replies, strict=True) if details and details.session.agent}
 
 
 def _read_spans(

@@ -89,8 +89,8 @@ function countEvents(counts) {
 
 function showAttention(items, isLast) {
   const itemsOfPage = items.filter((item) => !workspace || !item.workspace || item.workspace === workspace);
-  if (document.hidden) showCount(itemsOfPage.length);
-  if (isLast) reportNewItems(items);
+  if (document.hidden) showCount(itemsOfPage.filter((item) => item.kind !== "notice").length);
+  if (isLast) reportNewItems(items.filter((item) => item.kind !== "quiet"));
 }
 
 function pauseOrResume() {

@@ -1,0 +1,95 @@
+"""A task's conversation: its output, its comments and the ends of its attempts, in the order of time.
+
+Only a comment that the server has marked as an instruction is shown as the user's message. Output has no such kind,
+and an agent's Markdown can produce no link, image, heading or HTML.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from markdown_it import MarkdownIt
+from markupsafe import Markup
+
+from claudebench.core.telemetry.timestamps import unix_ms
+from claudebench.server.dashboard.rendering import show_controls
+from claudebench.worker.job import NOTE_START, OutputKind
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from claudebench.domains.tasks.model import TaskComment
+    from claudebench.domains.tasks.output import TaskOutputPart
+
+# An open page is requested again after every event, so its size is limited.
+ENTRIES_SHOWN = 200
+ENTRIES_MAX = 3_000  # if the user asks for earlier ones
+ENTRY_CHARACTERS_MAX = 12_000
+CUT_START = "[Only the end is shown. `claudebench task output` prints all of it.]\n"
+_COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\r(?=\n)")
+_MARKDOWN = MarkdownIt("zero", {"breaks": True}).enable(["backticks", "emphasis", "fence", "list", "newline"])
+
+
+@dataclass(slots=True)
+class ConversationEntry:
+    """A message, a tool call or a log. `id` is its element's id, and stays the same while the conversation grows."""
+
+    id: str
+    at_ms: int
+    kind: OutputKind | Literal["instruction", "comment"]
+    text: str
+    author: str = ""
+    is_delivered: bool = False
+
+
+class Conversation(NamedTuple):
+    """The latest entries, and the number of earlier ones that are left out."""
+
+    entries: list[ConversationEntry]
+    left_out: int
+
+
+def build_conversation(
+    parts: Sequence[TaskOutputPart], comments: Sequence[TaskComment], notes: Iterable[ConversationEntry], limit: int
+) -> Conversation:
+    """Return the latest `limit` entries, and all of the user's messages. Hostile Markdown can make this slow."""
+    entries = [_read_comment(number, comment) for number, comment in enumerate(comments)]
+    entries += [_read_part(part) for part in parts if part.text.strip()]
+    entries += notes
+    entries.sort(key=lambda entry: entry.at_ms)
+    shown = [entry for entry in entries[:-limit] if entry.kind == "instruction"] + entries[-limit:]
+    for entry in shown:
+        if entry.kind == "message":
+            entry.text = _render_markdown(entry.text)
+    return Conversation(shown, len(entries) - len(shown))
+
+
+def _read_comment(number: int, comment: TaskComment) -> ConversationEntry:
+    return ConversationEntry(
+        id=f"comment-{number}",
+        at_ms=unix_ms(comment.at),
+        kind="instruction" if comment.is_instruction else "comment",
+        text=comment.text,
+        author=comment.by,
+        is_delivered=bool(comment.delivered),
+    )
+
+
+def _read_part(part: TaskOutputPart) -> ConversationEntry:
+    """Return a part of the output without the marks that it has for a terminal."""
+    text = _COLOUR.sub("", part.text[-ENTRY_CHARACTERS_MAX:]).strip("\n")
+    if len(part.text) > ENTRY_CHARACTERS_MAX:
+        text = CUT_START + text
+    if part.kind == "note":
+        text = "\n".join(line.removeprefix(NOTE_START).removesuffix("]") for line in text.split("\n"))
+    elif part.kind == "call":
+        text = "\n".join(line.removeprefix("> ") for line in text.split("\n"))
+    return ConversationEntry(f"output-{part.id}", unix_ms(part.at), part.kind, text)
+
+
+@lru_cache(maxsize=2 * ENTRIES_SHOWN)
+def _render_markdown(text: str) -> Markup:
+    return Markup(_MARKDOWN.render(show_controls(text)))  # noqa: S704 - the renderer escapes all text

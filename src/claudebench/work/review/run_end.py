@@ -1,0 +1,98 @@
+"""Reports the end of a worker's run, once: in its terminal, and through the server on the desktop and the phone."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from claudebench.errors import ClaudeBenchError
+from claudebench.identity import member_of
+from claudebench.work.model import TAKEN_OVER
+from claudebench.work.review.waiting import ChangeGroup, RunSummary, count_waiting
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.worker.job import Job
+    from claudebench.worker.task_loop import TaskLoop
+
+POLL_S = 2.0
+EXPECTING_POLL_S = 10.0  # finding out whether a task is expected reads the whole backlog
+REPLY_WITHIN_S = 3.0  # an unreachable server must not keep the worker from ending
+TASKS_MAX = 100
+
+
+class RunEndReporter:
+    """Reports what waits for the user when a worker has run out of tasks. `show` prints a line.
+
+    For a worker that stays, the next task begins a new run.
+    """
+
+    def __init__(self, client: AsyncClient, show: Callable[[str], None]) -> None:
+        self._client = client
+        self._show = show
+        self._member: str | None = None  # the user for whom the worker runs; its first task shows that
+        self._began_s = monotonic()
+        self._worked_s: float | None = None  # when the last attempt ended, unless that has been reported
+        self._has_reported = False
+
+    def record_attempt(self, job: Job) -> None:
+        """Record that an attempt has just ended."""
+        self._member = member_of(job.task.get("assignedTo", ""))
+        self._worked_s = monotonic()
+
+    @asynccontextmanager
+    async def watching(self, loop: TaskLoop) -> AsyncIterator[None]:
+        """Report whenever the loop has drained its backlog during the block."""
+        polling = asyncio.create_task(self._poll(loop))
+        try:
+            yield
+        finally:
+            polling.cancel()
+
+    async def finish(self, *, is_stopped: bool) -> None:
+        """Report the end of the worker, unless there is no news. The user who has stopped it needs no notification."""
+        if self._worked_s is not None or not self._has_reported:
+            with suppress(ClaudeBenchError):
+                await self._report(notifies=not is_stopped)
+
+    async def _poll(self, loop: TaskLoop) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            if self._worked_s is None or not loop.is_idle:
+                continue
+            with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
+                if await loop.expects_task():
+                    await asyncio.sleep(EXPECTING_POLL_S)
+                elif loop.is_idle:
+                    await self._report(notifies=True)
+
+    async def _report(self, *, notifies: bool) -> None:
+        worked_s = self._worked_s
+        summary = await self._read_summary()
+        if notifies and worked_s is not None:
+            idle_ms = round((monotonic() - worked_s) * 1000)
+            await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
+        self._show(f"the run has ended: {summary.describe()}")
+        self._has_reported = True
+        if self._worked_s == worked_s:
+            self._worked_s = None
+            self._began_s = monotonic()
+
+    async def _read_summary(self) -> RunSummary:
+        problems = await self._client.call("problem.list", limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
+
+        def select_own(field: str) -> list[dict[str, Any]]:
+            return [problem for problem in problems[field] if self._member in {None, problem.get("member", "")}]
+
+        run_ms = (monotonic() - self._began_s) * 1000
+        return RunSummary(
+            waiting=count_waiting(msgspec.convert(select_own("changeGroups"), list[ChangeGroup])),
+            asking=sum(task["question"]["kind"] != TAKEN_OVER for task in select_own("asking")),
+            failed=sum(task["ageMs"] <= run_ms for task in select_own("tasks")),
+        )

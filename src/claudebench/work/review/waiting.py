@@ -1,0 +1,87 @@
+"""The open changes counted by stage, as `problem.list` returns them, and the sentences about what waits for review."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.errors import count_noun, join_names
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+REVIEW_COMMAND = "claudebench review --web"
+
+ChangeStage = Literal[
+    "working", "queued", "checking", "in_repair",
+    "landed", "approved", "merge_requested", "merge_failed", "probably_merged", "set_aside", "merged_anyway",
+]  # fmt: skip
+WAITING_STAGES: dict[ChangeStage, str] = {
+    "merge_failed": "could not be merged",
+    "landed": "to read",
+    "approved": "approved",
+    "merge_requested": "waiting to be merged",
+    "probably_merged": "probably merged",
+    "set_aside": "set aside",
+    "merged_anyway": "dropped, but merged anyway",
+}
+"""The stages in which a change waits for the user, with the words that follow their count."""
+RunCount = Annotated[int, Meta(ge=0, le=1_000_000_000)]
+
+
+class ChangeTitle(msgspec.Struct, frozen=True):
+    """A change in a list. `id` is its task's id, or its own if it has no task."""
+
+    id: str
+    title: str
+
+
+class ChangeGroup(msgspec.Struct, frozen=True):
+    """One user's open changes in one stage. `member` is '' for the server's owner, and `oldest` has up to four."""
+
+    workspace: str
+    member: str
+    stage: ChangeStage
+    count: int
+    oldest: list[ChangeTitle]
+
+
+class RunSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What a worker's run has left for its user."""
+
+    waiting: Annotated[RunCount, Meta(description="Changes that wait for review")] = 0
+    asking: Annotated[RunCount, Meta(description="Tasks that wait for an answer")] = 0
+    failed: Annotated[RunCount, Meta(description="Tasks that failed during the run")] = 0
+
+    def describe(self) -> str:
+        """Return a text such as `2 changes wait for review and 1 task failed`, and the command to type."""
+        clauses = []
+        if self.waiting:
+            clauses.append(describe_waiting(self.waiting))
+        if self.asking:
+            clauses.append(f"{count_noun(self.asking, 'task')} {'needs' if self.asking == 1 else 'need'} your answer")
+        if self.failed:
+            clauses.append(f"{count_noun(self.failed, 'task')} failed")
+        return f"{join_names(clauses)}; type: {REVIEW_COMMAND}" if clauses else "no change waits for review"
+
+
+def count_waiting(groups: Iterable[ChangeGroup]) -> int:
+    """Return the number of changes that wait for a user."""
+    return sum(group.count for group in groups if group.stage in WAITING_STAGES)
+
+
+def waiting_by_workspace(groups: Iterable[ChangeGroup], member: str) -> dict[str, list[ChangeGroup]]:
+    """Return the groups that wait for one user, in the order of `WAITING_STAGES`."""
+    waiting = [group for group in groups if group.member == member and group.stage in WAITING_STAGES]
+    waiting.sort(key=lambda group: (group.workspace, list(WAITING_STAGES).index(group.stage)))
+    by_workspace: dict[str, list[ChangeGroup]] = {}
+    for group in waiting:
+        by_workspace.setdefault(group.workspace, []).append(group)
+    return by_workspace
+
+
+def describe_waiting(count: int) -> str:
+    """Return a clause such as `7 changes wait for review`."""
+    return f"{count_noun(count, 'change')} {'waits' if count == 1 else 'wait'} for review"
