@@ -116,6 +116,7 @@ async def test_the_oldest_revision_keeps_its_audit(database: Database) -> None:
     def migrate_row(connection: Connection) -> object:
         for name in ("member", "machine", "address"):
             connection.execute(text(f"ALTER TABLE audit DROP COLUMN {name}"))
+        connection.execute(text("ALTER TABLE tasks DROP COLUMN agent"))
         connection.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '0006'"))
         connection.execute(text("INSERT INTO audit VALUES ('w', 1, '', '', '', '', '', '', '', '', 'k', 'm')"))
         migrate(connection)

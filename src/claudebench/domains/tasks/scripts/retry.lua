@@ -9,7 +9,7 @@ if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
 if has_choice == '1' and t.status == 'pending' then
   return refuse(CONFLICT, 'the task is pending; change its agent with: claudebench task update t-' .. t.n
-    .. " --agent '" .. choice .. "'", 'status', t.status)
+    .. " --agent '" .. choice .. "'")
 end
 if t.options.is_asking then return refuse_asking(t) end
 if not finished(t) then
