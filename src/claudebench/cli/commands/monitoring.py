@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import secrets
-import socket
-import webbrowser
-from contextlib import suppress
 from io import StringIO
-from threading import Thread
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
 
 from claudebench.cli import output
+from claudebench.cli.browser import open_browser
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, json_option, with_creating_client, with_global_client
 from claudebench.errors import SettingsError
@@ -22,8 +17,6 @@ from claudebench.errors import SettingsError
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
-OPEN_WITHIN_S = 30.0
-REQUEST_WITHIN_S = 2.0
 
 app = create_group("metrics", "claudebench server metrics alerts > claudebench.rules.yml")
 
@@ -50,7 +43,7 @@ def open_page(client: TerminalClient, print_only: bool, phone: bool, json: bool)
         _print_qr_code(url)
         output.print_text(url)
         output.print_note("scan this within 5 minutes; the phone can then read, answer and halt for 7 days")
-    elif _open_browser(url):
+    elif open_browser(url):
         output.print_note(f"opened {client.url}/ in your browser")
     else:
         output.print_note("no browser has opened the page; open this address now:")
@@ -78,36 +71,6 @@ def _print_qr_code(url: str) -> None:
     segno.make_qr(url).terminal(lines, compact=True)
     for line in lines.getvalue().splitlines():
         click.secho(line, fg="bright_white", bg="black")  # a light theme would invert it
-
-
-def _open_browser(url: str) -> bool:
-    """Open a login URL in the browser without letting other local users use its code. Return whether it opened.
-
-    Every user can read a browser's command line. That is harmless for the user's own server on loopback, which refuses
-    the code from other users. For any other server, the browser gets the address of a temporary local listener, which
-    redirects only this user to the login URL. A private file would not work, because a snap browser cannot read it.
-    """
-    from claudebench.machine.lock_file import read_server_url
-    from claudebench.machine.peer_user import find_peer_user
-    from claudebench.settings import LOOPBACK, load
-
-    own_server = urlsplit(read_server_url(load().data_dir) or "")
-    if own_server.hostname in LOOPBACK and own_server.netloc == urlsplit(url).netloc:
-        return webbrowser.open(url)
-    with suppress(webbrowser.Error, TimeoutError), socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(OPEN_WITHIN_S)
-        path = secrets.token_hex(8)  # so that pages of other sites cannot request it
-        _, port = listener.getsockname()
-        Thread(target=webbrowser.get().open, args=(f"http://127.0.0.1:{port}/{path}",)).start()
-        while True:
-            connection, _ = listener.accept()
-            with connection, suppress(OSError):
-                connection.settimeout(REQUEST_WITHIN_S)  # browsers open spare connections
-                is_user_or_root = find_peer_user(connection) in {os.geteuid(), 0}
-                if is_user_or_root and path.encode() in connection.recv(65_536):
-                    connection.sendall(f"HTTP/1.0 303 See Other\r\nLocation: {url}\r\n\r\n".encode())
-                    return True
-    return False
 
 
 @app.command(epilog=example("claudebench server metrics alerts > claudebench.rules.yml"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from typing import TYPE_CHECKING
 
 import click
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
 
 REASON_BYTES_MAX = 4000
 
-review = GroupWithDefault("review", default="show", epilog=example("claudebench review --diff"))
+review = GroupWithDefault("review", default="show", epilog=example("claudebench review --web"))
 
 
 def _parse_id(value: str) -> str:
@@ -32,14 +33,29 @@ def _parse_id(value: str) -> str:
 @review.command(epilog=example("claudebench review t-3"))
 @click.argument("id_", metavar="[ID]", required=False, type=_parse_id, help="Show this task, change or commit in full.")
 @click.option("--diff", is_flag=True, help="Show each change that can be merged in full.")
+@click.option("-i", "--interactive", is_flag=True, help="Step through the waiting changes, and decide on each.")
+@click.option("--web", is_flag=True, help="Review in the browser, and carry out your decisions until Ctrl-C.")
 @with_client
 @json_option
-def show(client: TerminalClient, id_: str | None, diff: bool, json: bool) -> None:
+def show(client: TerminalClient, id_: str | None, diff: bool, interactive: bool, web: bool, json: bool) -> None:
     """Show what has landed and what needs you. The word `show` can be left out."""
+    from claudebench.cli.review.interactive import InteractiveReview
     from claudebench.cli.review.steps import open_review
+    from claudebench.cli.review.web import review_in_browser
 
+    if interactive or web:
+        _refuse_task_program()
+    if sum([interactive, web, json]) > 1:
+        raise click.UsageError("use only one of -i, --web and --json")
+    if interactive and not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise click.UsageError("-i needs a terminal; to print the changes, use --diff")
     with open_review(client, json=json) as commands:
-        commands.show(id_, with_diffs=diff)
+        if interactive:
+            InteractiveReview(commands).step_through(id_)
+        elif web:
+            review_in_browser(commands, id_)
+        else:
+            commands.show(id_, with_diffs=diff)
 
 
 @review.command(epilog=example("claudebench review merge t-2 t-3"))

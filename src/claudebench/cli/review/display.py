@@ -12,14 +12,18 @@ import msgspec
 from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
-from claudebench.work.model import CheckResult, CodeChange
+from claudebench.cli.review import git_programs
+from claudebench.work.model import FOLLOW_UP_HEADING, CheckResult, CodeChange
 from claudebench.work.programs.program import last_line
-from claudebench.work.review.items import ReviewItem, count_groups, split_diff
+from claudebench.work.review.diff.model import SIGNS
+from claudebench.work.review.diff.parser import FILE_START
+from claudebench.work.review.items import ReviewItem, count_groups
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from claudebench.work.review.overview import ReviewOverview
+    from claudebench.work.review.diff.model import PatchFile
+    from claudebench.work.review.overview import ReviewOverview, RevisionDiff
 
 Line = tuple[str, str]
 """A kind and a text. The kind selects one of the ANSI `COLOURS`; the kind `same` has no colour."""
@@ -27,6 +31,8 @@ LINE_MAX = 400  # characters
 OUTPUT_LINES = 20  # shown from the end of the check output
 PASSED_OUTPUT_LINES = 3
 HEALTHY_GROUPS = ("landed", "no task", "elsewhere")
+REVIEW_COMMANDS = ("review --web", "review -i", "review --diff", "review merge")
+KINDS_BY_SIGN = {sign: kind for kind, sign in SIGNS.items()}
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
 
 
@@ -39,8 +45,20 @@ def print_summary(overview: ReviewOverview, workspace: str) -> None:
 
 
 def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
-    lines = [line for item in items for line in _describe_change(item, with_passed_output=with_passed_output)]
-    print_lines(lines or [("same", "No change waits for review.")], page=True)
+    lines: list[Line] = []
+    for item in items:
+        lines += _describe_change(item, with_passed_output=with_passed_output)
+        lines += _describe_diff(item)
+    if lines:
+        _page_lines(lines)
+    else:
+        output.print_text("No change waits for review.")
+
+
+def print_change(item: ReviewItem, comparison: RevisionDiff | None) -> None:
+    """Print a change with a comparison of two revisions, or else with its whole diff."""
+    diff = _describe_comparison(comparison) if comparison else _describe_diff(item)
+    _page_lines([*_describe_change(item, with_passed_output=False), *diff])
 
 
 def _summarise(overview: ReviewOverview) -> Iterator[Line]:
@@ -48,6 +66,8 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     headline = count_groups(overview.tasks)
     if "landed" in headline:
         headline["landed"] += ", check passes" if overview.check == "passed" else ", unchecked"
+    if approved := sum(_is_approved(item) for item in overview.tasks):
+        headline["approved"] = f"{approved} approved"
     if usage := describe_usage(overview.usage or {}):
         headline["usage"] = usage
     yield "file", " · ".join(headline.values()) or "Nothing waits for review."
@@ -69,6 +89,7 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     change = item.change or CodeChange()
     for warning in change.warnings:
         yield "warning", f"       ! {shorten(warning)}"
+    yield from _describe_merge_request(item)
     details = [item.detail] if item.detail else []
     check_error = last_line(change.check.output)
     if item.group == "check failed" and check_error not in item.detail:
@@ -81,9 +102,25 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
         yield "same", f"       {shorten(detail)}"
 
 
+def _is_approved(item: ReviewItem) -> bool:
+    return item.is_mergeable and bool(item.approved_by)
+
+
+def _describe_merge_request(item: ReviewItem) -> Iterator[Line]:
+    if not item.is_mergeable:
+        return
+    if item.merge_requested_by:
+        yield "same", "       its merge is requested; `claudebench review --web` or `claudebench work` carries it out"
+    elif item.merge_problem:
+        problem, _, check_output = item.merge_problem.partition("\n")
+        yield "warning", f"       ! the requested merge failed: {shorten(problem)}"
+        if check_output:
+            yield "same", f"         {shorten(last_line(check_output))}"
+
+
 def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line]:
     """Yield the commands that the user can run next. Only a task that needs a decision is named as an example."""
-    commands = ["review --diff", "review merge"] if any(item.is_mergeable for item in overview.tasks) else []
+    commands = list(REVIEW_COMMANDS) if any(item.is_mergeable for item in overview.tasks) else []
     examples: dict[str, ReviewItem] = {}
     for item in overview.tasks:
         example = msgspec.structs.replace(item, id="ID") if item.group in HEALTHY_GROUPS else item
@@ -99,12 +136,16 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
 
 
 def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[Line]:
-    """Yield the full view of a task: its title, warnings, summary, check output and diff.
+    """Yield what precedes a task's diff: its title, warnings, summary and check output.
 
     Each line's kind only selects its colour, so prose borrows the kinds of diff lines, such as `same` and `hunk`.
     """
     change = item.change or CodeChange()
-    yield "title", f"\n{_title(item)}"
+    yield "same", ""
+    if item.commit:  # as in `git log`; by this line, pagers such as delta know that the previous diff has ended
+        yield "header", f"commit {output.format_cell(item.commit)}"
+    yield "title", _title(item)
+    yield from _describe_merge_request(item)
     for warning in change.warnings:
         yield "warning", f"! {output.format_cell(warning)}"
     for note in [*item.notes, *item.check_notes]:
@@ -116,9 +157,13 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
         if paragraph:
             yield "same", f"\n{_indent(paragraph)}"
     yield from _describe_check(change.check, with_passed_output=with_passed_output)
+
+
+def _describe_diff(item: ReviewItem) -> Iterator[Line]:
+    change = item.change or CodeChange()
     if change.diff:
-        for kind, text in split_diff(change.diff):
-            yield kind, f"\n{text}" if kind in {"title", "file"} else text
+        yield "same", ""
+        yield from _classify_diff(change.diff)
     else:
         for file in change.files:
             yield "same", file.path
@@ -126,8 +171,51 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
         yield "warning", "! This is only the start of the diff. Git has all of it, in the repository of the worker."
 
 
+def _classify_diff(diff: str) -> Iterator[Line]:
+    """Yield a diff's lines unchanged, because pagers such as delta parse them."""
+    is_header = False
+    for line in diff.removesuffix("\n").split("\n"):  # `splitlines` would let a form feed begin a false header
+        if line == FOLLOW_UP_HEADING:
+            yield "title", f"\n{line}"
+        elif line.startswith("@@"):
+            is_header = False
+            yield "hunk", line
+        elif is_header or line.startswith(FILE_START):
+            is_header = True
+            yield "file", line
+        else:
+            yield KINDS_BY_SIGN.get(line[:1], "same"), line
+
+
+def _describe_comparison(comparison: RevisionDiff) -> Iterator[Line]:
+    subject = "This is what" if comparison.files else "Nothing"
+    yield "warning", f"\n{subject} has changed since you rejected revision {comparison.old_revision}."
+    for file in comparison.files:  # a pager may omit unknown lines within a diff
+        for note in file.notes:
+            yield "warning", output.format_cell(f"! {file.path}: {note}")
+    yield "same", ""
+    for file in comparison.files:
+        yield from _format_patch(file)
+
+
+def _format_patch(file: PatchFile) -> Iterator[Line]:
+    old_name = output.format_cell(f"a/{file.old_path}")
+    new_name = output.format_cell(f"b/{file.path}")
+    yield "file", f"{FILE_START}{old_name} {new_name}"
+    yield "file", "--- /dev/null" if file.status == "added" else f"--- {old_name}"
+    yield "file", "+++ /dev/null" if file.status == "deleted" else f"+++ {new_name}"
+    for hunk in file.hunks:
+        yield "hunk", hunk.header
+        for line in hunk.lines:
+            yield line.kind, SIGNS[line.kind] + line.text
+            if line.note:
+                yield "same", f"\\ {line.note}"
+
+
 def _describe_check(check: CheckResult, *, with_passed_output: bool) -> Iterator[Line]:
-    if check.state != "unchecked":
+    if check.is_hook:
+        yield "hunk", f"\nThe {output.format_cell(check.command)} {check.state}"
+    elif check.state != "unchecked":
         yield "hunk", f"\nThe check {check.state}: {output.format_cell(check.command)}"
     if check.has_failed:
         yield "header", _indent(check.output)
@@ -140,7 +228,8 @@ def _describe_check(check: CheckResult, *, with_passed_output: bool) -> Iterator
 
 def _title(item: ReviewItem) -> str:
     """Return a task's row: its id, state, text, size and usage."""
-    title = f"{item.id:<5}  {item.label:<15}  {shorten(item.text)}  {item.size}".rstrip()
+    label = "approved" if _is_approved(item) else item.label
+    title = f"{item.id:<5}  {label:<15}  {shorten(item.text)}  {item.size}".rstrip()
     if item.revision > 1:
         title += f"  revision {item.revision}"
     if item.group in {"landed", "no task", "session"} and item.change and item.change.check.state == "unchecked":
@@ -170,18 +259,28 @@ def _last_lines(text: str, count: int) -> str:
     return "\n".join(text.strip().split("\n")[-count:])
 
 
-def print_lines(lines: Iterable[Line], *, page: bool = False) -> None:
-    """Print lines with control characters escaped. A terminal gets colours and, with `page`, a pager."""
-    is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+def print_lines(lines: Iterable[Line]) -> None:
+    """Print lines with control characters escaped. A terminal gets colours."""
+    click.echo(_render(lines, is_coloured=_allows_colour()))
+
+
+def _page_lines(lines: Iterable[Line]) -> None:
+    """Like `print_lines`, but with the user's git pager and colour setting."""
+    pager = git_programs.find_pager()
+    text = _render(lines, is_coloured=_allows_colour() and git_programs.wants_colour(is_paged=bool(pager)))
+    if not pager or not git_programs.page(pager, f"{text}\n"):
+        click.echo(text)
+
+
+def _allows_colour() -> bool:
+    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+
+
+def _render(lines: Iterable[Line], *, is_coloured: bool) -> str:
     rendered = []
     for kind, block in lines:
         colour = COLOURS.get(kind) if is_coloured else None
         for line in block.split("\n"):
             escaped = output.escape_controls(line)
             rendered.append(f"\x1b[{colour}m{escaped}\x1b[0m" if colour and escaped else escaped)
-    text = "\n".join(rendered).lstrip("\n")
-    if page and sys.stdout.isatty():
-        os.environ.setdefault("LESS", "FRX")  # as in git: colours, and no pager for one screen
-        click.echo_via_pager(text, color=is_coloured)
-    else:
-        click.echo(text, color=is_coloured)
+    return "\n".join(rendered).lstrip("\n")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.cli.output import with_workspace
 from claudebench.cli.review.display import shorten
 from claudebench.errors import count_noun
-from claudebench.work.change import ChangeState
+from claudebench.work.change import ChangeState, LineComment
 from claudebench.work.model import LANDED, list_names
 from claudebench.work.review.decisions import list_affected
 
@@ -30,6 +30,15 @@ def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
     for finding in allowance.findings:
         yield f"allowed: {finding}"
     yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: claudebench work")
+
+
+def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:
+    """Yield what a rejection would send."""
+    if reason:
+        yield f"  {shorten(reason)}"
+    for comment in comments:
+        place = f"{comment.path}:{comment.line}" if comment.line else comment.path
+        yield f"  {place}: {shorten(comment.text)}"
 
 
 def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:

@@ -67,9 +67,9 @@ class TerminalReview:
     """
 
     def __init__(self, client: TerminalClient, lock_client: AsyncClient, runner: asyncio.Runner, *, json: bool) -> None:
-        self._client = client
-        self._lock_client = lock_client
-        self._run = runner.run
+        self.client = client
+        self.lock_client = lock_client
+        self.run = runner.run
         self._json = json
         self._progress = ReviewProgress()
 
@@ -77,10 +77,10 @@ class TerminalReview:
         """Print one change, the changes that can be merged, or the summary."""
         series, problem = self._try_to_read_series()
         if name:
-            found = self._run(overview.read_one(self._client, series, name))
+            found = self.run(overview.read_one(self.client, series, name))
             detailed = found.tasks
         else:
-            found = self._run(overview.read_all(self._client, series, with_diffs=with_diffs))
+            found = self.run(overview.read_all(self.client, series, with_diffs=with_diffs))
             detailed = [item for item in found.tasks if with_diffs and item.is_mergeable]
         if problem and any(item.is_mergeable for item in found.tasks):
             output.print_note(f"this is not compared with git: {problem}")
@@ -89,39 +89,42 @@ class TerminalReview:
         elif name or with_diffs:
             display.print_changes(detailed, with_passed_output=bool(name))
         else:
-            display.print_summary(found, self._client.workspace)
+            display.print_summary(found, self.client.workspace)
         if series:
-            self._run(overview.mark_shown(series, detailed))
+            self.run(overview.mark_shown(series, detailed))
 
     def allow(self, name: str, *, yes: bool) -> None:
         """Show the findings that have stopped a change, and allow them."""
-        allowance = decisions.preview_allow(self._client, name)
+        allowance = decisions.preview_allow(self.client, name)
         if not yes:
             findings = [str(finding) for finding in allowance.findings]
             _confirm(findings, f"Let {allowance.id} land and be pushed with this?", "Nothing was allowed")
-        decisions.allow(self._client, allowance)
+        decisions.allow(self.client, allowance)
         self._print(allowance, results.describe_allowance(allowance))
 
     def reject(self, name: str, reason: str) -> None:
         """Return a change to its agent."""
         series, _ = self._try_to_read_series()
-        rejection = decisions.reject(self._client, series, name, reason, current_user_name())
+        rejection = decisions.reject(self.client, series, name, reason, current_user_name())
         self._print(rejection, results.describe_rejection(rejection))
 
     def drop(self, name: str, *, yes: bool) -> None:
         """Drop a change. Ask first if that affects other work."""
-        series = self._read_series()
-        preview = self._run(decisions.preview_drop(self._client, series, name))
+        series = self.read_series()
+        preview = self.run(decisions.preview_drop(self.client, series, name))
         if not yes:
             _confirm(list(results.warn_of_drop(preview)), f"Drop {preview.change.name}?", "Nothing was dropped")
+        self.carry_out_drop(series, preview)
+
+    def carry_out_drop(self, series: ReviewedSeries, preview: decisions.DropPreview) -> None:
         with self._progress.waiting():
-            drop = self._run(decisions.drop(self._client, series, preview, current_user_name()))
+            drop = self.run(decisions.drop(self.client, series, preview, current_user_name()))
         self._print(drop, results.describe_drop(drop))
 
     def merge(self, names: Sequence[str], *, yes: bool) -> None:
         """Merge changes. Ask first if review has not shown one of them, or if that affects other work."""
-        series = self._read_series()
-        preview = self._run(decisions.preview_merge(self._client, series, names))
+        series = self.read_series()
+        preview = self.run(decisions.preview_merge(self.client, series, names))
         chosen = [change.name for change in preview.proposal.changes]
         for name, warnings in preview.warnings.items():
             for warning in warnings:
@@ -129,18 +132,21 @@ class TerminalReview:
         if chosen and not yes:
             question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
+        self.carry_out_merge(series, preview)
+
+    def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
         with self._progress.waiting():
-            merge = self._run(decisions.merge(series, preview.proposal))
+            merge = self.run(decisions.merge(series, preview.proposal))
         self._print(merge, results.describe_merge(merge))
 
-    def _read_series(self) -> ReviewedSeries:
-        queue = self._run(open_queue(Path.cwd(), self._client, self._lock_client, self._progress))
-        return self._run(read_reviewed_series(queue))
+    def read_series(self) -> ReviewedSeries:
+        queue = self.run(open_queue(Path.cwd(), self.client, self.lock_client, self._progress))
+        return self.run(read_reviewed_series(queue))
 
     def _try_to_read_series(self) -> tuple[ReviewedSeries | None, str]:
         """Return the series, or None and the reason. The server's records are then the only source."""
         try:
-            return self._read_series(), ""
+            return self.read_series(), ""
         except SettingsError as error:
             return None, error.message
         except (MergeQueuePaused, OSError) as error:

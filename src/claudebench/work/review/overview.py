@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from claudebench.work.change import change_id_of
+from claudebench.errors import NotFound
+from claudebench.work.change import ChangeRecord, change_id_of
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.history import read_commits
@@ -21,15 +22,16 @@ from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
 from claudebench.work.model import DIFF_BYTES_MAX
 from claudebench.work.programs.budgets import TASKS_MAX
+from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.items import STATUSES, ReviewItem, read_item
 from claudebench.work.review.repository import NamedChange, find_change, find_task, list_open_records, list_tasks
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from claudebench.client.client import Client
-    from claudebench.work.change import ChangeRecord
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.model import CodeChange
+    from claudebench.work.review.diff.model import PatchFile
     from claudebench.work.review.repository import ReviewedSeries
 
 FULL_DIFF_BYTES_MAX = 50_000_000
@@ -48,6 +50,13 @@ class ReviewOverview(msgspec.Struct):
     pauses: list[str] = []
     usage: dict[str, Any] | UnsetType = UNSET
     tasks: list[ReviewItem] = []
+
+
+class RevisionDiff(NamedTuple):
+    """What has changed since an earlier revision."""
+
+    old_revision: int
+    files: list[PatchFile]
 
 
 async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs: bool) -> ReviewOverview:
@@ -82,6 +91,27 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     return await _build_overview(client, series, [item])
 
 
+def list_mergeable(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
+    """Return the changes that can be merged, without reading their commits."""
+    items = [_read_local_item(series, change) for change in _list_changes(client, series)]
+    return sorted((item for item in items if item.is_mergeable), key=lambda item: item.order)
+
+
+def compare_with_rejected(client: Client, item: ReviewItem) -> RevisionDiff | None:
+    """Return what has changed since the last rejected revision, or None if there is none to compare with."""
+    if not 0 < item.rejected_revision < item.revision:
+        return None
+    try:
+        reply = client.call("change.get", id=item.change_id, diff=True, revision=item.rejected_revision)
+    except NotFound:
+        return None
+    record = msgspec.convert(reply, ChangeRecord)
+    if record.merged_revision >= item.rejected_revision:  # the whole diff is only the correction
+        return None
+    rejected = read_item(None, record)
+    return RevisionDiff(item.rejected_revision, interdiff(rejected.parse_diff(), item.parse_diff()))
+
+
 async def mark_shown(series: ReviewedSeries, items: list[ReviewItem]) -> None:
     """Remember that the items' diffs have been printed, so that a merge of these revisions needs no confirmation."""
     if os.environ.get("CLAUDEBENCH_TASK"):  # the reader is a worker's agent
@@ -113,7 +143,10 @@ def _list_changes(client: Client, series: ReviewedSeries | None) -> list[NamedCh
 
 def _read_local_item(series: ReviewedSeries | None, change: NamedChange) -> ReviewItem:
     """Return a change's item, corrected by what only this machine knows."""
-    item = read_item(change.task, change.record)
+    record = change.record
+    if series and record and change.id in series.changes:  # git has the answer, and the user may have undone a merge
+        record = msgspec.structs.replace(record, is_unpushed=False)
+    item = read_item(change.task, record)
     if item.status == "completed" and item.worktree and item.group in {"", "kept"}:
         item.group = "kept" if os.path.isdir(item.worktree) else ""  # noqa: PTH112 - `Path` raises for a long name
     if not series or not change.record:
