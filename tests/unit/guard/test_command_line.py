@@ -161,3 +161,11 @@ def test_the_guard_takes_no_flag_for_an_option_with_a_value() -> None:
 def test_an_empty_variable_does_not_hide_the_name_of_a_command(line: str) -> None:
     """The shell removes such a word, so the operator's command would run."""
     assert decide(f"claudebench {line}") == "deny"
+
+
+def test_an_agent_may_read_reviews_but_not_decide() -> None:
+    """Both `-i` and `--web` act with the user's credentials."""
+    deciding = ("-i", "--web", "t-1 --interactive", "show --web t-1", "--workspace shop -i", "--web --url --help")
+
+    assert {decide(f"claudebench review {words}") for words in deciding} == {"deny"}
+    assert decide("claudebench review --diff") == "allow"
