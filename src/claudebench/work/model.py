@@ -148,7 +148,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     @property
     def is_hook(self) -> bool:
         """Whether a commit hook ran instead of the check. `command` is then the hook's title."""
-        return self.command.startswith(("pre-commit hook (", "prepare-commit-msg hook (", "commit-msg hook ("))
+        return self.command.startswith(("pre-commit hook (", "commit-msg hook ("))
 
 
 class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

@@ -15,6 +15,7 @@ from claudebench.cli.review.comments import RejectionDraft
 from claudebench.errors import ClaudeBenchError, Conflict
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
+from claudebench.work.review.repository import find_change
 
 if TYPE_CHECKING:
     from claudebench.cli.review.steps import TerminalReview
@@ -180,6 +181,7 @@ class InteractiveReview:
             output.print_rows([line] for line in results.describe_draft(reason, comments))
             if not click.confirm(f"Send {name} back to its agent with this?", default=True):
                 return False
+        self._require_unchanged(change)
         author = current_user_name()
         rejection = decisions.reject(self._client, change.series, name, reason, author, comments=comments)
         change.draft.delete()
@@ -191,16 +193,22 @@ class InteractiveReview:
         output.print_rows([line] for line in results.warn_of_drop(preview))
         if not click.confirm(f"Drop {change.item.id}?"):  # d is next to s on the keyboard
             return False
+        self._require_unchanged(change)
         self._review.carry_out_drop(change.series, preview)
         return True
+
+    def _require_unchanged(self, change: ShownChange) -> None:
+        """Raise `Conflict` if a revision has landed while the user was reading or writing."""
+        record = find_change(self._client, change.series, change.item.id).record
+        if record and record.landed_revision > change.item.revision:
+            raise Conflict(f"{change.item.id} has a new revision, so nothing was done", reason="digest")
 
     def _offer_merge(self) -> None:
         series = self._review.read_series()
         approved = [item.id for item in overview.list_mergeable(self._client, series) if item.approved_by]
         if not approved:
             return
-        # Without names, a change that needs an unapproved one is left out, and does not prevent the merge.
-        preview = self._run(decisions.preview_merge(self._client, series, names=()))
+        preview = self._run(decisions.preview_merge(self._client, series, approved))
         output.print_text("")
         output.print_rows([line] for line in results.warn_of_merge(preview))
         chosen = [change.name for change in preview.proposal.changes]

@@ -12,7 +12,6 @@ from tests.support.terminal import Terminal, open_terminal
 
 from claudebench.cli.review import display, git_programs
 from claudebench.cli.review.comments import RejectionDraft
-from claudebench.testing import eventually
 from claudebench.work.change import LineComment
 from claudebench.work.model import CheckResult, CodeChange
 from claudebench.work.review.diff.parser import parse_diff
@@ -57,7 +56,7 @@ async def test_a_morning_in_the_terminal(backlog: Backlog) -> None:
         assert "a:2: Use 3" in await answer(terminal, "c", "[Y/n]")
         assert "(2/2) t-2" in await answer(terminal, "y")
         [comment] = (await backlog.change("t-1"))["reviewComments"]
-        assert comment == {"path": "a", "line": 2, "side": "new", "code": "2", "text": "Use 3"}
+        assert comment == {"path": "a", "line": 2, "code": "2", "text": "Use 3"}
 
         assert "(1/2) t-1" in await answer(terminal, "b")
         await backlog.work()

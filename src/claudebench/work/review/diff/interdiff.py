@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 CONTEXT_LINES = 3
 CANDIDATES_MAX = 40  # the places that are tried for an edit, on each side of the expected one
-LOCATED_EDITS_MAX = 2_000  # in one diff
+LOCATED_LINES_MAX = 12_000  # deleted lines and context, in one diff
 WHOLE_PATCH_NOTE = "The revisions cannot be compared line by line, so this is the file's whole patch"
 
 
@@ -56,7 +56,7 @@ def interdiff(old_files: Sequence[PatchFile], new_files: Sequence[PatchFile]) ->
     for old in reversed(old_files):
         unmatched[old.commit_index, old.old_path].append(old)
     files = []
-    edits_left = LOCATED_EDITS_MAX
+    lines_left = LOCATED_LINES_MAX
     for new in new_files:
         earlier = unmatched[new.commit_index, new.old_path]
         if not earlier:
@@ -64,8 +64,8 @@ def interdiff(old_files: Sequence[PatchFile], new_files: Sequence[PatchFile]) ->
             continue
         old = earlier.pop()
         if not _has_same_base(old, new):
-            edits_left -= len(_list_edits(old))
-        if file := _compare_files(old, new, may_locate=edits_left >= 0):
+            lines_left -= old.deleted + 2 * CONTEXT_LINES * len(_list_edits(old))
+        if file := _compare_files(old, new, may_locate=lines_left >= 0):
             files.append(file)
     is_cut = any(new.is_cut for new in new_files)
     for earlier in reversed(unmatched.values()):

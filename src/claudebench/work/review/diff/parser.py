@@ -14,6 +14,7 @@ REDUNDANT_HEADERS = ("--- ", "+++ ", "similarity index ")
 REPETITION = re.compile(r"\\ The line above occurs ([1-9][0-9]{0,9}) times")
 PATH_ESCAPE = re.compile(rb"\\([0-3][0-7]{2}|.)")
 ESCAPED_BYTES = {b"a": b"\a", b"b": b"\b", b"t": b"\t", b"n": b"\n", b"v": b"\v", b"f": b"\f", b"r": b"\r"}
+NOTE_LENGTH_MAX = 200
 EXECUTABLE_MODE = "100755"
 MODE_NAMES = {EXECUTABLE_MODE: "executable file", "120000": "symbolic link", "160000": "submodule"}
 
@@ -122,8 +123,9 @@ def _read_hunk(file: PatchFile, text: str) -> None:
             old_number += line_count
         if hunk.lines[-1].kind != "deleted":
             new_number += line_count
+    is_in_order = not file.hunks or file.hunks[-1].old_start < hunk.old_start
     file.hunks.append(hunk)
-    if old_number != hunk.old_start + old_count or new_number != hunk.new_start + new_count:
+    if not is_in_order or old_number != hunk.old_start + old_count or new_number != hunk.new_start + new_count:
         file.is_cut = True
 
 
@@ -136,7 +138,8 @@ def _parse_line(line: str, old_number: int, new_number: int) -> PatchLine:
 
 
 def _add_note(line: PatchLine, note: str) -> PatchLine:
-    return line._replace(note=f"{line.note}. {note}" if line.note else note)
+    notes = f"{line.note}. {note}" if line.note else note
+    return line._replace(note=notes[:NOTE_LENGTH_MAX])
 
 
 def _is_type_change(first: PatchFile, second: PatchFile) -> bool:
