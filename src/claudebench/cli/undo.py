@@ -84,7 +84,7 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
 @json_option
 def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: bool) -> None:
     """Print what a call, an agent or a task has changed."""
-    from claudebench.cli.review.display import print_lines
+    from claudebench.cli.review.display import page_lines
 
     calls = _find_calls(client, target)
     reply = client.call("undo.diff", target=target, only=_to_snapshot_paths(paths, calls))
@@ -92,7 +92,7 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
         output.print_json(reply)
         return
     text = reply["diff"].removesuffix("\n") or f"No change of such a file by {target} is saved."
-    print_lines(((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n")), page=True)
+    page_lines(((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n")))
     if reply["isCutOff"]:
         output.print_note("this is only the start of the diff; name a file or a directory to see the rest")
 

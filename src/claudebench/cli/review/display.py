@@ -50,7 +50,7 @@ def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
         lines += _describe_change(item, with_passed_output=with_passed_output)
         lines += _describe_diff(item)
     if lines:
-        _page_lines(lines)
+        page_lines(lines)
     else:
         output.print_text("No change waits for review.")
 
@@ -58,7 +58,7 @@ def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
 def print_change(item: ReviewItem, comparison: RevisionDiff | None) -> None:
     """Print a change with a comparison of two revisions, or else with its whole diff."""
     diff = _describe_comparison(comparison) if comparison else _describe_diff(item)
-    _page_lines([*_describe_change(item, with_passed_output=False), *diff])
+    page_lines([*_describe_change(item, with_passed_output=False), *diff])
 
 
 def _summarise(overview: ReviewOverview) -> Iterator[Line]:
@@ -266,7 +266,7 @@ def print_lines(lines: Iterable[Line]) -> None:
     click.echo(_render(lines, is_coloured=_allows_colour()))
 
 
-def _page_lines(lines: Iterable[Line]) -> None:
+def page_lines(lines: Iterable[Line]) -> None:
     """Like `print_lines`, but with the user's git pager and colour setting."""
     pager = git_programs.find_pager()
     text = _render(lines, is_coloured=_allows_colour() and git_programs.wants_colour(is_paged=bool(pager)))

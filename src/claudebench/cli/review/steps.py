@@ -129,6 +129,8 @@ class TerminalReview:
         for name, warnings in preview.warnings.items():
             for warning in warnings:
                 output.print_note(f"{name} ! {output.format_cell(warning)}")
+        if preview.unapproved:
+            output.print_note(f"only approved changes are merged, so this leaves out {list_names(preview.unapproved)}")
         if chosen and not yes:
             question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")

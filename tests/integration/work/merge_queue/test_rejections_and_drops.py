@@ -6,8 +6,8 @@ import pytest
 from tests.integration.work.merge_queue.landing_shop import Shop, edited
 
 from claudebench.errors import Conflict
-from claudebench.work.model import FOLLOW_UP_HEADING, LANDED
-from claudebench.work.review.items import split_diff
+from claudebench.work.model import LANDED
+from claudebench.work.review.diff.parser import parse_diff
 
 
 async def test_a_drop(shop: Shop) -> None:
@@ -83,8 +83,8 @@ async def test_a_second_commit(shop: Shop) -> None:
     await correct_on_top(shop)
     assert shop.log() == ["t-1", "t-2", "t-1 (follow-up)"]
     change = await shop.client.call("change.get", id="t-1", diff=True)
-    headings = [text for kind, text in split_diff(change["details"]["diff"]) if kind in {"title", "file"}]
-    assert headings == ["x", FOLLOW_UP_HEADING, "a.txt"]
+    files = parse_diff(change["details"]["diff"])
+    assert [(file.path, file.is_follow_up) for file in files] == [("x", False), ("a.txt", True)]
     with pytest.raises(Conflict, match="Merge it together with t-2"):
         await shop.merge("t-1")
     await shop.drop("t-1")
