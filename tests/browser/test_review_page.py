@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
+import msgspec
 import pytest
 import pytest_asyncio
 from axe_playwright_python.async_playwright import Axe
 from playwright.async_api import expect
 from tests.browser.conftest import open_page
 from tests.browser.test_attacks import FOUND, MARKUP
+from tests.integration.work.backlog import Backlog
 from tests.support.sample_changes import (
     SEPARATOR_DIFF,
     SERIES,
@@ -28,9 +30,11 @@ from tests.support.sample_changes import (
 )
 
 from claudebench.server.dashboard.pages.review.diff_view import COLOURED_AT_ONCE_MAX
+from claudebench.work.change import LineComment
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from playwright.async_api import Browser, Page, Route
     from tests.browser.sample_team import SampleTeam
@@ -89,6 +93,41 @@ async def desk(browser: Browser, backlog: SampleTeam) -> AsyncIterator[ReviewDes
         yield ReviewDesk(page, client, f"/w/{workspace}/review")
 
 
+async def test_a_review_reaches_git(desk: ReviewDesk, backlog: SampleTeam, tmp_path: Path) -> None:
+    """With a real worker, a comment is answered by a revision, one change is dropped, and the rest is merged."""
+    page = desk.page
+    workspace = uuid4().hex
+    work = Backlog(tmp_path, backlog.server, await backlog.connect(workspace))
+    await work.add("seq 20 > a; if rejected; then echo right; else echo wrong; fi >> a")
+    await work.add("echo unwanted > b")
+    await work.add("mv list renamed; echo x > 'ä b'; echo x > uv.lock; head -c 9 /dev/zero > binary")
+    await work.add("wait_until test -e ~/go")  # keeps the worker running
+    async with work.working("--agents", "2"):
+        for task_id in ("t-1", "t-2", "t-3"):
+            await work.wait_for_state(task_id, "landed")
+        await page.goto(f"/review?id=t-1&workspace={workspace}")
+        await desk.comment("wrong", "Make it right")
+        await desk.press("Send 1 comment")
+        await desk.press("Send to the agent")
+        await page.get_by_role("link", name="Show it").click()
+        await expect(page.locator(".ln.added, .ln.deleted")).to_have_text(["wrong", "right"])
+        await expect(page.locator(".file .remark")).to_contain_text("Make it right")
+
+        await page.goto(f"/w/{workspace}/review")
+        await desk.press("Approve")
+        await desk.press("Drop t-2")
+        await desk.press("Drop t-2")
+        await page.get_by_role("link", name="Next").click()
+        await expect(page.locator(".file-name").last).to_have_text("uv.lock added generated")
+        await desk.press("Approve")
+        await desk.press("Merge 2 approved into main as listed")
+        await expect(page.locator(".lede")).to_have_text("Merged 2 changes into main.")
+        work.release()
+
+    assert (work.shop / "a").read_text().endswith("right\n")
+    assert not (work.shop / "b").exists()
+
+
 async def test_drafts_survive_a_reload_and_are_sent_by_keyboard(desk: ReviewDesk) -> None:
     """One rejection has each comment with its file, side, line and code. The page reports that no worker runs."""
     page = desk.page
@@ -107,9 +146,9 @@ async def test_drafts_survive_a_reload_and_are_sent_by_keyboard(desk: ReviewDesk
     await expect(page.locator(".draft")).to_have_count(0)
     record = await desk.record("t-1")
     assert (record["reason"], record["rejections"]) == ("Almost", 1)
-    assert [tuple(comment.values()) for comment in record["reviewComments"]] == [
-        ("src/slug.py", 22, "new", '    return "-".join(words)', "Why a hyphen?"),
-        ("tests/test_slug.py", 8, "old", "def test_empty_text():", "Keep it"),
+    assert msgspec.convert(record["reviewComments"], list[LineComment]) == [
+        LineComment(path="src/slug.py", line=22, side="new", code='    return "-".join(words)', text="Why a hyphen?"),
+        LineComment(path="tests/test_slug.py", line=8, side="old", code="def test_empty_text():", text="Keep it"),
     ]
 
 

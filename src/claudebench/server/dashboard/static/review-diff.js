@@ -72,6 +72,7 @@ function showDiff(view) {
     file.querySelector(".viewed input").checked = true;
     expand(file, false);
   }
+  for (const chunk of view.querySelectorAll(".chunk")) chunk.style.setProperty("--rows", chunk.childElementCount);
   diff.replaceChildren(view);
   showViewedCount();
   document.getElementById(focusedId)?.focus({ preventScroll: true });

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from claudebench.work.review.diff.highlighting import HunkSpans
     from claudebench.work.review.diff.model import PatchHunk, PatchLine
 
-CHUNK_ROWS = 50  # review.css has the height of a full chunk
+CHUNK_ROWS = 50  # the browser lays out only the chunks near the window
 INDENT_WIDTH = 4
 INDENT_LEVELS = 3  # review.css indents the continuation of a wrapped line by up to this many
 UNUSUAL_RUN = re.compile(r"[^\t -~]+")
@@ -59,8 +59,7 @@ def render_hunks(hunks: list[PatchHunk], spans: list[HunkSpans] | None, *, is_sp
     chunks = []
     for start in range(0, len(rows), CHUNK_ROWS):
         chunk = rows[start : start + CHUNK_ROWS]
-        css_class = "chunk full" if len(chunk) == CHUNK_ROWS else "chunk"
-        chunks.append(f'<div class="{css_class}">{"".join(chunk)}</div>')
+        chunks.append(f'<div class="chunk">{"".join(chunk)}</div>')
     return Markup("".join(chunks))  # noqa: S704 - all text has been escaped
 
 
@@ -78,7 +77,7 @@ def _render_line(rendered: RenderedLine, *, is_twin: bool = False) -> str:
     line = rendered.line
     numbers = f'data-old="{line.old_number or ""}" data-new="{line.new_number or ""}"'
     note = f"<small>{_render_text(line.note)}</small>" if line.note else ""
-    classes = "twin" if is_twin else line.kind
+    classes: str = "twin" if is_twin else line.kind
     if indent := len(line.text) - len(line.text.lstrip(" ")):
         classes += f" indent-{min(ceil(indent / INDENT_WIDTH), INDENT_LEVELS)}"
     return f'<div class="ln {classes}" {numbers}><code>{rendered.code}</code>{note}</div>'

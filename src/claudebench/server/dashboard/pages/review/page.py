@@ -156,10 +156,10 @@ def _list_dependants(entry: ReviewEntry, entries: list[ReviewEntry]) -> list[str
 
 
 def _find_rejection(entry: ReviewEntry) -> str:
-    # The record loses its reason as soon as an agent begins the revision.
+    # The record loses its reason as soon as an agent begins the revision. An agent cannot forge an instruction.
     if entry.task and entry.record.rejected_revision:
         for comment in reversed(entry.task.comments or []):
-            if comment.text.startswith(REJECTION_PREFIX):
+            if comment.is_instruction and comment.text.startswith(REJECTION_PREFIX):
                 reason = comment.text.removeprefix(REJECTION_PREFIX)
                 return "" if reason == ONLY_LINE_COMMENTS else reason
     return ""
