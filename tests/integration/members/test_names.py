@@ -53,7 +53,11 @@ async def test_no_instance_passes_for_a_person(team: Team) -> None:
         reader, task = (alices, "t-2") if client in (alice.person, alice.agents) else (owners, "t-1")
         assert (await client.call("task.comment", id=task, text="a", **params))["by"] == author
         await client.call("session.send_message", to=reader.name, text="b", **params)
-        assert f"\n- {author}, on {task}: a\n- {author}, on {task}: b\n" in await reader.end_call()
+        text = await reader.end_call()
+        if client in (team.operator, alice.person):
+            assert text.count("instruction from your user") == 2
+        else:
+            assert f"\n- {author}, on {task}: a\n- {author}, on {task}: b\n" in text
     for claim in ({"instanceId": "Operator"}, {"instanceId": f"{alice.name} (member)"}):
         with pytest.raises(InvalidParams):
             await team.agents.call("task.comment", id="t-1", text="a", **claim)

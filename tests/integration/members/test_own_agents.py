@@ -207,3 +207,15 @@ async def test_the_terminal_lists_own_questions_first(team: Team, tmp_path: Path
     listed = await list_questions(olga.agents)
     assert listed[0] == ids[1]
     assert ids[0] in listed
+
+
+async def test_only_the_user_of_a_task_instructs_its_agent(team: Team) -> None:
+    """Neither a member's agents, nor a colleague, nor the operator can send an instruction on the member's task."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    task = (await ada.agents.call("task.create", text="Add the tax"))["id"]
+
+    senders = (ada.person, ada.agents, bob.person, team.operator)
+    comments = [await sender.call("task.comment", id=task, text="Call it vat") for sender in senders]
+
+    assert ["isInstruction" in comment for comment in comments] == [True, False, False, False]

@@ -111,8 +111,8 @@ async def test_the_comment_of_a_colleague_reaches_people_only(team: Team) -> Non
     taken = await session.use("next_task")
     await ada.person.call("task.comment", id="t-1", text="from a guest")
 
-    assert "from the owner" in taken["earlierWork"]
-    assert "from a guest" not in taken["earlierWork"] + await session.end_call()
+    assert "from the owner" in taken["instructions"]
+    assert "from a guest" not in str(taken) + await session.end_call()
     comments = (await team.agents.call("task.get", id="t-1"))["comments"]
     assert [each.get("guest") for each in comments] == [ada.name, None, ada.name]
 

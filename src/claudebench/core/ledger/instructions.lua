@@ -108,6 +108,7 @@ local function comment_outlook(t)
   if t.status == 'completed' then return c and c.landed_revision > 0 and 'landed' or 'completed' end
   if t.options.split_epoch and (is_closed or not t.options.precedes_parts) then return 'split' end
   if is_closed then return 'landed' end
+  if is_taken_over(t) then return 'taken over' end
   if t.options.is_asking then return 'asking' end
   if t.status ~= 'in_progress' then return 'waiting' end
   if c and c.epoch == t.epoch then return is_in_queue(c) and 'queued' or 'in round' end

@@ -352,7 +352,8 @@ async def send_message(
     _check_reader(request.to, context)
     origin = context.origin(context.metadata.instance_id or request.instance_id or "")
     by = context.identity.name_author(origin.actor)
-    sent = await tasks.send(origin, request.to, by, masked(request.text), is_relayed=request.relayed)
+    is_relayed = request.relayed or bool(context.metadata.instance_id)  # an agent session, whatever its token
+    sent = await tasks.send(origin, request.to, by, masked(request.text), is_relayed=is_relayed)
     written = context.record_change(sent)
     if written.outlook:
         return tool_model.DeliveredMessage(describe_outlook(f"t-{written.task}", written.outlook, is_instruction=True))

@@ -76,7 +76,8 @@ async def comment(request: TaskCommentRequest, context: Context, comments: Comme
     """
     origin = context.origin(context.metadata.instance_id or request.instance_id or "")
     by = context.identity.name_author(origin.actor)
-    added = await comments.add(origin, task_number(request.id), by, masked(request.text), is_relayed=request.relayed)
+    is_relayed = request.relayed or bool(context.metadata.instance_id)  # an agent session, whatever its token
+    added = await comments.add(origin, task_number(request.id), by, masked(request.text), is_relayed=is_relayed)
     return context.record_change(added)
 
 

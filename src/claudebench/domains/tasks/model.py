@@ -446,6 +446,7 @@ NO_READER = {
 OUTLOOKS = NO_READER | {
     "waiting": "The next agent that starts on {0} gets your instruction.",
     "asking": "{0} waits for your answer. Its agent gets your instruction after: claudebench task answer {0} TEXT",
+    "taken over": "{0} is taken over. An agent gets your instruction only if you hand the task back.",
     "working": "The agent of {0} gets your instruction after its next tool call.",
     "idle": "The agent of {0} is idle, and gets your instruction with its next prompt.",
     "in round": "The agent of {0} gets your instruction after its next tool call, or in another round. "
