@@ -109,7 +109,7 @@ async def test_a_draft_survives_and_is_sent_once(watched: WatchedTask) -> None:
     await page.fill("#comment-text", "Use UTC")
     await page.reload()
     await watched.client.call("task.ask", **watched.held, question="Which time zone?")
-    await expect(page.get_by_text("Which time zone?")).to_be_in_viewport()
+    await expect(page.get_by_role("log").get_by_text("Which time zone?")).to_be_in_viewport()
 
     await page.get_by_role("button", name="Answer").dblclick()
 

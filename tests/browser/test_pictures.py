@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from playwright.async_api import expect
+from tests.support.sample_changes import begin_task, report_change
 
 if TYPE_CHECKING:
     from playwright.async_api import Page
@@ -20,11 +21,29 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 FOLDER = Path(__file__).parents[2] / "docs" / "images"
 PICTURES = {
     "dashboard-now": ("/", 1280, 800),
-    "dashboard-task": ("/tasks/payments/t-1", 1280, 800),
+    "dashboard-task": ("/tasks/blog/t-1", 1280, 800),
     "dashboard-review": ("/w/slug/review", 1280, 900),
     "dashboard-phone": ("/", 390, 700),
 }
 SIZE_MAX = 200_000
+CONVERSATION = (
+    ("setup", "Installed 42 packages"),
+    ("note", "claude:sonnet starts working"),
+    ("message", "I will first look at how the index page lists the posts."),
+    ("call", "> Grep def list_posts\n> Read blog/views.py"),
+    ("message", "`list_posts` already sorts by date, so the feed can use it."),
+    ("call", "> Write blog/feed.py\n> Write tests/test_feed.py\n> Bash pytest -q tests/test_feed.py"),
+)
+
+
+async def add_conversation(team: SampleTeam) -> None:
+    """Add a running task with an agent's output, in the workspace `blog`."""
+    client = await team.connect("blog")
+    files = {"paths": ["blog/feed.py", "tests/test_feed.py"], "count": 2}
+    held = await begin_task(client, "Add an Atom feed", agent="claude:sonnet", changedFiles=files)
+    await report_change(client, held, "working")
+    for kind, text in CONVERSATION:
+        await client.call("task.report", **held, kind=kind, output=f"{text}\n")
 
 
 @pytest.mark.parametrize("name", PICTURES)
@@ -43,6 +62,14 @@ async def test_the_picture_shows_the_page(
         await expect(page.locator("#approve")).to_be_enabled()
         await page.mouse.move(0, 0)
         await page.evaluate("scrollTo(0, 0)")
+    elif name == "dashboard-task":
+        await add_conversation(backlog)
+        await page.goto(await backlog.login_url())
+        await page.wait_for_selector("main#main")
+        await page.goto(backlog.server.url + path)
+        await page.get_by_label("Message to claude").fill("Leave drafts out of the feed.")
+        await page.keyboard.press("Control+Enter")
+        await expect(page.locator(".delivery")).to_be_visible()
     else:
         await page.goto(path)
     await expect(page.locator(".conn")).to_have_attribute("data-state", "live")

@@ -182,14 +182,15 @@ async def test_a_task_follows_its_agent(page: Page, shop: RawClient) -> None:
     """The page of a task shows each change at once, and keeps the note that somebody writes meanwhile."""
     task = (await shop.call("task.create", text="Move the invoices", priority=100))["id"]
     await page.goto(f"/tasks/shop/{task}")
-    await page.get_by_label("Comment for the next agent").fill("The mail goes out too early.")
+    await page.get_by_label("Message to").fill("The mail goes out too early.")
     await shop.call("task.claim", instanceId="claude-1")
     await expect(page.get_by_role("main")).to_contain_text("claude-1 has worked on it")
-    await page.get_by_role("button", name="Add comment").click()
+    await page.get_by_role("button", name="Send").click()
     await expect(page.get_by_role("main")).to_contain_text("commented")
-    await expect(page.get_by_label("Comment for the next agent")).to_have_value("")
+    await expect(page.get_by_label("Message to")).to_have_value("")
     await page.get_by_role("button", name="Release", exact=True).click()
     await page.get_by_role("dialog").get_by_role("button", name="Release").click()
+    await page.get_by_text("State diagram").click()
 
     await expect(page.get_by_role("img", name="Pending. Claimed 1 times, returned 1 times.")).to_be_visible()
     assert (await shop.call("task.get", id=task))["comments"][0]["text"] == "The mail goes out too early."
@@ -257,8 +258,8 @@ async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop:
 
 async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop: RawClient, task: str) -> None:
     """Until the server has answered, updates do not enable the button again. What is typed meanwhile stays."""
-    note = page.get_by_label("Comment for the next agent")
-    button = page.get_by_role("button", name="Add comment")
+    note = page.get_by_label("Message to")
+    button = page.get_by_role("button", name="Send")
     await note.fill("Use the new template.")
     async with hold(page, "**/task/comment"):
         await button.click()

@@ -68,6 +68,7 @@ async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path:
         await expect(page.locator("#saved li")).to_contain_text(["1 created: new.md", "Undone", "shop.db", "auth.py"])
         await check_looks(page)
         await page.goto("/tasks/shop/t-1")
+        await page.get_by_text("Undo tool calls").click()
         await page.get_by_role("button", name="Undo all").click()
         await expect(dialog.get_by_role("button", name="Change 3 files")).to_be_visible()
         write_files(shop, {"new.md": "mine\n"})

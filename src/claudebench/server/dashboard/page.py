@@ -14,7 +14,7 @@ from claudebench.core.record.queries import RecordQueries
 from claudebench.core.rpc.context import Caller
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.undo.undo import UndoEvents
-from claudebench.errors import ClaudeBenchError, NotFound, TimedOut, Unavailable
+from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
 from claudebench.guard.secrets.copies import mask_copy
 from claudebench.server.transports.http import encode_json
 
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from claudebench.identity import Identity, Role
     from claudebench.server.app import App
     from claudebench.undo.model import SavedCall
-    from claudebench.work.change import ChangeRecord
 
 
 class NavigationEntry(NamedTuple):
@@ -168,15 +167,6 @@ async def read_record(page: PageRequest, command: str, workspace: str, **params:
     position, _ = await page.app.services[EventLog].position(workspace)
     with suppress(TimedOut, Unavailable):
         return await page.read(command, workspace, after=position, timeoutMs=WAIT_MS, **params)
-
-
-async def read_change(page: PageRequest, workspace: str, id_: str) -> ChangeRecord | None:
-    """Return a change with its diff, by its own id or its task's. Return None if there is none."""
-    try:
-        record: ChangeRecord = await page.read("change.get", workspace, id=id_, diff=True)
-    except NotFound:
-        return None
-    return record
 
 
 class SavedCallsSection(NamedTuple):

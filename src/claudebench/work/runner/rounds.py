@@ -271,6 +271,7 @@ class TaskRounds:
             state.failures = 0
             self._enter(RoundPhase.REPAIR, describe_findings(findings))
             raise AskUser(write_question(self._job.id, findings))
+        self._job.note(f"stopped: {findings[0]}")
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False
 

@@ -22,7 +22,10 @@ def attention(*, failed: int = 0, halted: tuple[str, ...] = (), agents: tuple[Ag
     """Return what needs a user."""
     tasks = [FailedTask("shop", f"t-{n}", "Deploy", "", "", 1, 1, 0, dead_letter=False, epoch=1) for n in range(failed)]
     return Attention(
-        [HaltInfo(name, "", 0) for name in halted], [], Problems(tasks, [], [], [], [], "", [], []), list(agents)
+        [HaltInfo(name, "", 0) for name in halted],
+        [],
+        Problems(tasks, [], [], [], [], "", [], [], [], []),
+        list(agents),
     )
 
 
