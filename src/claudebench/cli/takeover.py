@@ -158,6 +158,7 @@ class TerminalTakeover:
         with suppress(asyncio.CancelledError):  # by a second stop signal
             display = WorkerDisplay(json=False)
             self._run(land_submitted(self._client, self._worker_client, self._worktrees, task, display))
+        dependents = task.get("neededBy")
         task = self._client.call("task.get", id=self._task_id)
         if is_taken_over(task):
             output.print_text(task["question"]["text"])
@@ -170,13 +171,16 @@ class TerminalTakeover:
                 output.print_note("A worker continues from here. If none is running: claudebench work")
             return 1
         output.print_note("To merge it: claudebench review")
+        if dependents:
+            output.print_note(f"{list_names(dependents)} can build on it. If no worker is running: claudebench work")
         if not self._started_in.exists():
             output.print_note(f"The worktree is removed. Your checkout is {Path.cwd()}")
         return 0
 
     def _print_how_to_continue(self) -> None:
         command = f"claudebench task takeover {self._task_id}"
-        output.print_note(f"You still hold it. To continue: {command}; to finish, add --submit or --hand-back")
+        output.print_note(f"You still hold it. To continue: {command}")
+        output.print_note("To finish, add --submit or --hand-back.")
 
 
 def take_over(client: TerminalClient, task_id: str, *, shell: bool, submit: bool, message: str) -> int:

@@ -111,7 +111,10 @@ async def test_agents_receive_tasks(shared: Server, agent: str, stop: str, offer
             return bool((await client.call("instance.list"))["instances"])
 
         await client.call("task.create", text="Fix the login")
-        assert "free tasks (1)" in await send("SessionStart")
+        context = await send("SessionStart")
+        if agent == "gemini":  # it gets the context with its first prompt
+            context = await send("BeforeAgent")
+        assert "free tasks (1)" in context
         await eventually(is_registered)
 
         name = {"instanceId": f"{agent.partition('-')[0]}-1"}

@@ -228,7 +228,9 @@ def test_context_reaches_the_model() -> None:
         "SessionStart", additionalContext="You hold t-1."
     )
     assert reply("codex", "SessionStart-startup", context) == output("SessionStart", additionalContext="You hold t-1.")
-    assert reply("gemini", "SessionStart-startup", context) == {
+    gemini = ADAPTERS["gemini"]
+    assert gemini.answer({"hook_event_name": "SessionStart", "session_id": "new"}, context) == {}
+    assert gemini.answer({"hook_event_name": "BeforeAgent", "session_id": "new"}, {}) == {
         "hookSpecificOutput": {"additionalContext": "You hold t-1."}
     }
     assert reply("opencode", "SessionStart-startup", context) == {"context": "You hold t-1."}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+from uuid import uuid4
 
 from claudebench.agents.preset import Json, Preset, describe_call
 from claudebench.worker.job import OutputText
@@ -10,7 +11,7 @@ from claudebench.worker.job import OutputText
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.work.programs.program import Ending
+    from claudebench.work.programs.program import Assignment, Ending, Launch
 
 
 class CopilotPreset(Preset):
@@ -20,6 +21,14 @@ class CopilotPreset(Preset):
     usual_options = "--output-format=json --no-ask-user --allow-tool=shell,write --allow-all-urls --allow-all-paths"
     resume_option = "--session-id"
     switches = r"--config-dir\b"
+
+    def launch(self, command: list[str], assignment: Assignment) -> Launch:
+        """Choose a new conversation's id. Copilot prints it only at its end, which a stopped run never reaches."""
+        if assignment.on_conversation and not assignment.conversation:
+            conversation = str(uuid4())
+            assignment.on_conversation(conversation)
+            assignment = assignment._replace(conversation=conversation)
+        return super().launch(command, assignment)
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""

@@ -22,8 +22,8 @@ TERMINAL = "?can-ask=yes"
 EVENTS = {"AfterTool": "PostToolUse", "BeforeAgent": "UserPromptSubmit", "AfterAgent": "Stop"}
 """The names that Claude Code gives these events. SessionStart and SessionEnd have the same name."""
 SESSIONS_MAX = 1_000
-_pending_warnings: dict[str, list[str]] = {}
-"""What the model of each session reads after its call, because Gemini accepts no context before a call."""
+_pending_context: dict[str, list[str]] = {}
+"""What the model of each session reads after its next call or prompt."""
 SUBAGENT_TOOL = "invoke_agent"
 _running_subagents: dict[str, int] = {}
 """How many subagents each session is waiting for. Their events look like the session's own."""
@@ -74,25 +74,28 @@ def answer(event: Json, result: Json) -> Json:
             return {**refusal(event, result["reason"]), **stop}
         if result["decision"] == "ask":
             return {"decision": "ask", "systemMessage": result["reason"]}  # the dialog shows only this text
-        _keep_warnings(event, result["warnings"])
+        _keep_context(event, result["warnings"])
         return {"hookSpecificOutput": {"tool_input": result["modified"]}} if result["decision"] == "rewrite" else {}
     if result.get("offer"):
         return {"decision": "deny", "reason": result["offer"]}  # denies the end of the turn, so the agent continues
-    warnings = (
-        _pending_warnings.pop(str(event.get("session_id")), []) if event["hook_event_name"] == "AfterTool" else []
-    )
-    lines = [*warnings, result["context"]] if result.get("context") else warnings
+    if event["hook_event_name"] == "SessionStart" and result.get("context"):
+        # Gemini would put it before the first prompt, and then leave that whole prompt out of a resumed conversation.
+        _keep_context(event, [result["context"]])
+        return {}
+    accepts_context = event["hook_event_name"] in {"AfterTool", "BeforeAgent"}
+    pending = _pending_context.pop(str(event.get("session_id")), []) if accepts_context else []
+    lines = [*pending, result["context"]] if result.get("context") else pending
     context = "\n".join(lines)
     return {"hookSpecificOutput": {"additionalContext": context}} if context else {}
 
 
-def _keep_warnings(event: Json, warnings: list[str]) -> None:
-    """Store warnings until the session's next AfterTool event, whose reply passes them to the model."""
-    if warnings:
-        _pending_warnings.setdefault(str(event.get("session_id")), []).extend(warnings)
-        if len(_pending_warnings) > SESSIONS_MAX:
-            oldest = next(iter(_pending_warnings))
-            del _pending_warnings[oldest]
+def _keep_context(event: Json, texts: list[str]) -> None:
+    """Store texts until the session's next AfterTool or BeforeAgent event, whose reply passes them to the model."""
+    if texts:
+        _pending_context.setdefault(str(event.get("session_id")), []).extend(texts)
+        if len(_pending_context) > SESSIONS_MAX:
+            oldest = next(iter(_pending_context))
+            del _pending_context[oldest]
 
 
 def refusal(event: Any, reason: str) -> Json:  # noqa: ARG001 - part of the interface

@@ -36,7 +36,9 @@ class OpenCodePreset(Preset):
         return launch._replace(variables={**launch.variables, **PLUGIN_OUTPUT})
 
     def interactive_arguments(self, program: str, conversation: str, model: str) -> list[str]:
-        return [*standalone_option(program), *super().interactive_arguments(program, conversation, model)]
+        if standalone := standalone_option(program):  # version 2 has no --model here, and uses the session's model
+            return [*standalone, *super().interactive_arguments(program, conversation, model="")]
+        return super().interactive_arguments(program, conversation, model)
 
     def read(self, event: Json, ending: Ending) -> Iterator[OutputText]:
         """Record one output event in `ending`, the run's result. Yield the texts to show for it."""

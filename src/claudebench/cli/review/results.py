@@ -29,7 +29,10 @@ def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
     """Yield what was allowed, and what happens next."""
     for finding in allowance.findings:
         yield f"allowed: {finding}"
-    yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: claudebench work")
+    if allowance.is_taken_over:
+        yield with_workspace(f"To land it, type: claudebench task takeover {allowance.id} --submit")
+    else:
+        yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: claudebench work")
 
 
 def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:

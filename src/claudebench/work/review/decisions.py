@@ -14,7 +14,7 @@ from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, Li
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import CheckResult
+from claudebench.work.model import CheckResult, is_taken_over
 from claudebench.work.review.items import UNFINISHED, read_item
 from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
 from claudebench.worker.job import to_utf8
@@ -108,11 +108,12 @@ class ReviewMerge(msgspec.Struct, rename="camel", kw_only=True):
     problem: str
 
 
-class ReviewAllowance(msgspec.Struct):
+class ReviewAllowance(msgspec.Struct, rename="camel", omit_defaults=True):
     """The findings that the user allows for a task's change."""
 
     id: str
     findings: list[ScreeningFinding]
+    is_taken_over: bool = False
 
 
 def preview_allow(client: Client, name: str) -> ReviewAllowance:
@@ -120,7 +121,7 @@ def preview_allow(client: Client, name: str) -> ReviewAllowance:
     change = find_change(client, None, name)
     if not change.record or not change.record.findings:
         raise Conflict(f"{change.name} has nothing to allow; to see its state, type: claudebench review {change.name}")
-    return ReviewAllowance(change.name, change.record.findings)
+    return ReviewAllowance(change.name, change.record.findings, is_taken_over(change.task or {}))
 
 
 def allow(client: Client, allowance: ReviewAllowance) -> None:

@@ -298,7 +298,7 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on a change: why it is in its state, and where it is."""
     if not item.status:
         yield "it belongs to no task"
-    if record.state is ChangeState.REJECTED:
+    if record.state is ChangeState.REJECTED and record.reason != "taken over":
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
         yield f"it {record.reason}"

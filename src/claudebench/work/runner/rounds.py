@@ -197,7 +197,7 @@ class TaskRounds:
         if conflicts and not is_reported:
             phase = RoundPhase.WRITE if self._state.phase is RoundPhase.WRITE else RoundPhase.REPAIR
             self._enter(phase, feedback)
-            event = "repairing" if self._is_conflict_reported else "conflict"
+            event = "repairing" if self._is_conflict_reported and not self._state.is_from_user else "conflict"
             attempt.reporter.report(self._job, event, f"{self._back_with_agent}: {list_names(conflicts)}")
 
     async def _prepare_revision(self) -> Revision | None:
