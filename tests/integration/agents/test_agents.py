@@ -104,6 +104,7 @@ async def test_agents_receive_tasks(shared: Server, agent: str, stop: str, offer
 
         async def send(event: str) -> str:
             body = {"hook_event_name": event, "session_id": f"tasks-{agent}", "cwd": "/srv/shop", "source": "startup"}
+            body["prompt"] = "go"
             path = f"{client.path.removesuffix('/rpc')}/hooks/{agent}"
             return json.dumps((await client.post(path, json.dumps(body).encode())).json)
 

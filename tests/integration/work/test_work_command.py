@@ -186,13 +186,12 @@ async def test_a_change_that_was_rejected_after_a_kill_goes_back_to_its_agent(ba
     assert (backlog.runs, backlog.read("new")) == (["t-1", "t-1"], "run\nrun")
 
 
-async def test_review_shows_a_task_that_its_program_has_completed(backlog: Backlog) -> None:
-    """Its change has not landed, and must not be forgotten."""
-    await backlog.add(f'touch new; "{sys.executable}" -m claudebench task complete t-1')
+async def test_a_program_cannot_complete_its_own_task(backlog: Backlog) -> None:
+    """The call is refused, so the change still goes through the merge queue."""
+    await backlog.add(f'touch new; "{sys.executable}" -m claudebench task complete t-1; true')
     await backlog.work()
 
-    assert backlog.landed == []
-    assert "task retry t-1" in (await backlog.review()).out
+    assert backlog.landed == ["t-1"]
 
 
 async def test_work_without_a_hook_does_not_land(
