@@ -300,3 +300,13 @@ async def test_a_question_that_takes_the_place_of_another_ignores_its_click(
         await expect(page.locator("html[data-clicked]")).to_have_count(1)
         assert [url for url in requests if url.endswith("/approval/answer")] == []
         await operator.call("approval.answer", id=questions[1]["id"], decision="deny")
+
+
+async def test_a_login_link_names_its_page(browser: Browser, tmp_path: Path) -> None:
+    """The link of `review --web` continues to the review page, and no link continues to another site."""
+    async with serve(tmp_path / "data") as server, server.client() as client, open_context(browser, server) as context:
+        page = await context.new_page()
+        for target, path in [("/review%3Fid%3Dt-1", "/review?id=t-1"), ("//x.example", "//x.example"), ("@x", "/")]:
+            code = (await client.post("/session", b"{}")).json["loginCode"]
+            await page.goto(f"/login?code={code}&next={target}", wait_until="commit")
+            await expect(page).to_have_url(server.url + path)

@@ -92,7 +92,7 @@ def show(client: TerminalClient, target: str, paths: tuple[Path, ...], json: boo
         output.print_json(reply)
         return
     text = reply["diff"].removesuffix("\n") or f"No change of such a file by {target} is saved."
-    page_lines(((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n")))
+    page_lines((LINE_KINDS.get(line[:1], "same"), line) for line in text.split("\n"))
     if reply["isCutOff"]:
         output.print_note("this is only the start of the diff; name a file or a directory to see the rest")
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
-from itertools import groupby
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeVar
 
 import msgspec
@@ -16,7 +15,7 @@ from msgspec import Meta
 
 from claudebench.errors import count_noun
 from claudebench.work.change import ChangeRecord, ChangeState, describe_progress
-from claudebench.work.model import FOLLOW_UP_HEADING, LANDED, CheckResult, CodeChange, FileChange
+from claudebench.work.model import LANDED, CheckResult, CodeChange, FileChange
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:
@@ -84,7 +83,6 @@ UNFINISHED = ("in_progress", "pending")
 STATUSES = ("completed", "failed", *UNFINISHED)
 RECENT = timedelta(days=1)  # how long a session's work and a kept worktree are listed, since no merge ends that
 MASKED = re.compile(r"(?<!\*)\*{3}(?!\*)")
-FILE_HEADER = re.compile(r"diff --git (?:a/(.*) b/\1$|(.*))")
 
 
 class TaskResult(msgspec.Struct):
@@ -359,31 +357,3 @@ def count_groups(items: Iterable[ReviewItem]) -> dict[str, str]:
         if count := counts[group]:
             titles[group] = f"{count} {title.singular if count == 1 else title.plural}"
     return titles
-
-
-def split_diff(diff: str) -> Iterator[tuple[str, str]]:
-    """Split a diff into blocks of consecutive lines of one kind, and yield each kind with its text.
-
-    The kinds are `title` (of a commit), `file` (the text is its path), `header`, `hunk`, `added`, `deleted` and `same`.
-    """
-    for kind, lines in groupby(_classify(diff), lambda kind_and_line: kind_and_line[0]):
-        yield kind, "\n".join(line for _, line in lines)
-
-
-def _classify(diff: str) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the text of each line of a diff, without the redundant lines of file headers."""
-    is_header = False
-    for line in diff.removesuffix("\n").split("\n"):  # `splitlines` would let a form feed begin a false header
-        if header := FILE_HEADER.match(line):
-            is_header = True
-            path, old_and_new_path = header.groups()
-            yield "file", path or old_and_new_path
-        elif line == FOLLOW_UP_HEADING:
-            yield "title", line
-        elif line.startswith("@@"):
-            is_header = False
-            yield "hunk", line
-        elif not is_header:
-            yield {"+": "added", "-": "deleted"}.get(line[:1], "same"), line
-        elif not line.startswith(("index ", "--- ", "+++ ")):
-            yield "header", line
