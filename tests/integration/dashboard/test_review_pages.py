@@ -52,7 +52,7 @@ class Reviewer:
     async def list_needs(self) -> set[str]:
         """Return the changes under Needs you."""
         html = await read_page(self.browser, f"/w/{self.workspace}/")
-        return set(re.findall(r"review drop ([\w-]+)", html))
+        return set(re.findall(r"<b>([\w-]+)</b> is (?:probably merged|set aside|evicted)", html))
 
     async def change(self, id_: str) -> str:
         """Return the text of the page with a change open."""
