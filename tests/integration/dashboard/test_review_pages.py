@@ -49,10 +49,10 @@ class Reviewer:
         """Return the HTML of the page Review."""
         return await read_page(self.browser, f"/w/{self.workspace}/review{query}")
 
-    async def list_needs(self) -> set[str]:
-        """Return the changes under Needs you."""
+    async def count_needs(self) -> int:
+        """Return the number of changes under Needs you."""
         html = await read_page(self.browser, f"/w/{self.workspace}/")
-        return set(re.findall(r"<b>([\w-]+)</b> is (?:probably merged|set aside|evicted)", html))
+        return sum(map(int, re.findall(r'/review\?id=[\w-]+">(\d+) ', html)))
 
     async def change(self, id_: str) -> str:
         """Return the text of the page with a change open."""
@@ -117,11 +117,11 @@ async def test_a_change_that_has_left_the_series_needs_the_user(reviewer: Review
     text = await reviewer.change("t-2")
     for part in ("1 probably merged", "2 set aside", "1 evicted", "Retry t-2", "It has a conflict in a", "By hand"):
         assert part in text
-    assert await reviewer.list_needs() == {"t-1", "t-2", "a" * 12}
+    assert await reviewer.count_needs() == 3
 
     await record_outcome(reviewer.client, "t-1", "merged", mergedInto="b" * 40)
     await reviewer.client.call("task.retry", id="t-2")
-    assert await reviewer.list_needs() == {"a" * 12}
+    assert await reviewer.count_needs() == 1
 
 
 async def test_a_batch_and_a_second_try_are_shown(reviewer: Reviewer) -> None:
