@@ -160,7 +160,7 @@ class FileChange(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
     is_generated: bool = False  # a lock file, for example; review shows it last
 
 
-class ChangedFiles(msgspec.Struct, frozen=True):
+class TaskFiles(msgspec.Struct, frozen=True):
     """The first of the `count` files that a running agent has changed. It is the task's metadata `changedFiles`."""
 
     paths: list[str] = []

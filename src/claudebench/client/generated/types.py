@@ -300,7 +300,7 @@ class ChangeConfirmResult(ApiType, kw_only=True):
 
 
 class ChangeEndRunResult(ApiType, kw_only=True):
-    """`notified` is false if the user has had a notice since the worker's last task ended."""
+    """Whether the user is notified. That is false if there has been a notice since the worker's last task ended."""
 
     notified: bool
 

@@ -36,7 +36,7 @@ class ChangeEndRunRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=
 
 
 class ChangeEndRunResult(msgspec.Struct):
-    """`notified` is false if the user has had a notice since the worker's last task ended."""
+    """Whether the user is notified. That is false if there has been a notice since the worker's last task ended."""
 
     notified: bool
 

@@ -230,7 +230,8 @@ async def output(
         page = await outputs.read_log(workspace, n, request.after, range_)
     parts = _join_parts(page.payloads)
     # A secret can begin on the previous page.
-    if parts and (before := _decode_output(page.payloads[parts[0].id]).before):
+    before = _decode_output(page.payloads[parts[0].id]).before if parts else ""
+    if before:
         parts[0].text = await to_thread(mask_text, parts[0].text, before)
     return TaskOutput(
         text="" if request.parts else "".join(part.text for part in parts),

@@ -14,7 +14,7 @@ import msgspec
 
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.git import GitError
-from claudebench.work.model import ChangedFiles, fit
+from claudebench.work.model import TaskFiles, fit
 from claudebench.work.programs.runner import TaskInterrupted
 
 if TYPE_CHECKING:
@@ -59,6 +59,6 @@ async def _report(attempt: CodingAttempt, worktree: Worktree) -> None:
         async with asyncio.timeout(REPORT_WITHIN_S):
             paths = await worktree.list_changed()
             shown = [fit(attempt.job.mask(path), PATH_BYTES_MAX, keep_end=True) for path in paths[:PATHS_MAX]]
-            files = msgspec.to_builtins(ChangedFiles(shown, len(paths))) if paths else None
+            files = msgspec.to_builtins(TaskFiles(shown, len(paths))) if paths else None
             if files != attempt.job.task["metadata"].get("changedFiles"):
                 await attempt.save_metadata(changedFiles=files)

@@ -25,7 +25,7 @@ from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
 from claudebench.work.change import ChangeRecord, describe_progress
-from claudebench.work.model import ChangedFiles, CodeChange
+from claudebench.work.model import CodeChange, TaskFiles
 from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ class WorkerMetadata(msgspec.Struct, rename="camel"):
     """What `claudebench work` keeps in a task's metadata. `agent` can name a model, as in `claude:haiku`."""
 
     agent: str = ""
-    changed_files: ChangedFiles | None = None
+    changed_files: TaskFiles | None = None
 
 
 class TaskRow(NamedTuple):
@@ -380,12 +380,12 @@ def _read_metadata(task: Task) -> WorkerMetadata:
 
 def _collect_files(
     task: Task, change: CodeChange | None, saved: SavedCallsSection | None, edited: list[str]
-) -> ChangedFiles:
+) -> TaskFiles:
     """Return the task's changed files. A worker has them from git; for a session, hooks and snapshots show them."""
     paths = [file.path for file in change.files] if change else []
     count = change.file_count if change else 0
     if paths and task.status == "completed":
-        return ChangedFiles(paths, count)
+        return TaskFiles(paths, count)
     if running := _read_metadata(task).changed_files:
         paths += running.paths
         count = max(count, running.count)
@@ -393,7 +393,7 @@ def _collect_files(
         calls = saved.calls if saved and saved.calls else []
         paths = [*edited, *(path for call in calls for path in call.paths)]
     unique = sorted(set(paths))
-    return ChangedFiles(unique, max(count, len(unique)))
+    return TaskFiles(unique, max(count, len(unique)))
 
 
 async def _read_sessions(page: PageRequest, workspace: str, agents: Sequence[str]) -> dict[str, SessionDetails]:
