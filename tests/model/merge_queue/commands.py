@@ -11,6 +11,7 @@ from tests.model.merge_queue.simulation import current_process
 from tests.model.merge_queue.toy_project import act_as_agent, passes_check
 
 from claudebench.errors import Conflict, Stale
+from claudebench.work.change import ExecutorLease
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult
@@ -18,6 +19,7 @@ from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
 from claudebench.work.programs.runner import ProgramRunner, TaskInterrupted
 from claudebench.work.review import decisions
+from claudebench.work.review.executor import DecisionPass
 from claudebench.work.review.repository import read_reviewed_series
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.worktrees.checkout import open_checkout
@@ -157,10 +159,23 @@ class CloneCommands:
         try:
             result = await decisions.merge(series, preview.proposal)
         except MergeQueuePaused as error:
-            assert names and error.check, error  # noqa: PT017, PT018 - only a partial merge can fail the check
+            assert preview.proposal.is_exact and error.check, error  # noqa: PT017, PT018 - others omit what fails
             raise Conflict(error.reason) from None
         if result.merged:
             self.reporter.note("merged some" if names else "merged all", f"{result.merged} {result.problem}")
+
+    async def merge_on_dashboard(self, names: Sequence[str]) -> None:
+        """Approve work, request its merge, and run an executor. That also finds the requests of killed commands."""
+        series = await self._review()
+        records = [self.client.call("change.get", id=_find_id(series, name)) for name in names]
+        changes = [{"id": record["id"], "digest": record.get("digest", "")} for record in records]
+        for change in changes:
+            self.client.call("change.approve", **change)
+        user = self.client.call("change.request_merge", changes=changes)["user"]
+        lease = ExecutorLease(user, merge_clone=series.queue.refs.local_series, position="")
+        await DecisionPass(
+            series.queue, lease, lambda event, text: self.reporter.note(f"dashboard {event}", text)
+        ).run()
 
     async def _review(self) -> ReviewedSeries:
         _, queue = await self._open()

@@ -64,6 +64,7 @@ class RandomTeam:
         self._random = Random(seed)
         self._client = client
         self._has_remote = has_remote
+        self._uses_dashboard = seed % 5 == 2
         self._works: dict[str, ToyWork] = {}
         self._processes: list[SimulatedProcess] = []
         self._is_nested = False  # an operation runs in the middle of a command
@@ -197,7 +198,8 @@ class RandomTeam:
         unmerged = self._auditor.list_unmerged()
         names = self._random.sample(unmerged, self._random.randint(0, min(2, len(unmerged))))
         self._note("merge", f"{names} in {clone.path.name}")
-        self._run_command(clone, self._allow_refusal(clone.merge(names)), is_merge=True)
+        merge = clone.merge_on_dashboard if names and self._uses_dashboard else clone.merge
+        self._run_command(clone, self._allow_refusal(merge(names)), is_merge=True)
 
     def _push(self, clone: CloneCommands) -> None:
         self._note("push", clone.path.name)

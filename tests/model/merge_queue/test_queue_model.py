@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 OPERATIONS = 30  # in a run, besides those that interrupt a command
 CHECKED = {
     "batch", "conflict", "check failed", "overtaken", "evicted", "reject", "drop", "merged some", "merged all",
-    "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill",
+    "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill", "dashboard merge",
 }  # fmt: skip
 _read = SeriesReader.read
 _decide = TreeChecker.decide
