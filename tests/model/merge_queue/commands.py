@@ -126,7 +126,8 @@ class CloneCommands:
             self.reporter.note("released", f"{job.id} {vars(error)}")
             with suppress(Conflict, Stale):
                 if isinstance(error, AskUser) and error.kind == "no change":
-                    await call("task.complete", **holder)  # as if the user had accepted it
+                    await call("task.ask", question=error.question, kind=error.kind, **holder)
+                    self.client.call("task.answer", id=job.id, accept=True)
                     assert self.works[job.id].is_untraceable, f"{job.id} ran again although its work was there"
                 else:
                     await call("task.release", counted=False, **holder)

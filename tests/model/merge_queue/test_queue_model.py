@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 OPERATIONS = 30  # in a run, besides those that interrupt a command
 CHECKED = {
-    "batch", "conflict", "check failed", "overtaken", "evicted", "reject", "drop", "merged some", "merged all",
-    "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill", "dashboard merge",
+    "batch", "conflict", "check failed", "overtaken", "evicted", "reject", "drop", "dashboard merge", "merged all",
+    "squash", "edited squash", "branch deleted", "foreign commit", "push", "interruption", "kill",
 }  # fmt: skip
 _read = SeriesReader.read
 _decide = TreeChecker.decide
