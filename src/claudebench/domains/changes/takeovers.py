@@ -87,6 +87,7 @@ _TASK = {
     "createdAt": _AT,
     "updatedAt": _AT,
     "dependsOn": [],
+    "traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00",
 }
 _REASON = "No agent works on it until you submit it or hand it back."
 _QUESTION = {"text": _REASON, "kind": "taken over", "by": "operator", "at": _AT}
