@@ -244,7 +244,7 @@ class ChangeCommands(CommandGroup):
         return self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms)
 
     def finish_drop(
-        self, series: str, term: int, id: str, is_merged: bool, **options: Unpack[CallOptions],
+        self, series: str, term: int, id: str, *, is_merged: bool | None = None, **options: Unpack[CallOptions],
     ) -> ChangeFinishResult:
         """Finish a pending drop. Its task is cancelled, unless the target has the change."""
         return self._run(

@@ -215,7 +215,7 @@ class ChangeFinishDropRequest(ChangeRequest):
     series: WrittenSeries
     term: Term
     id: Annotated[ChangeId, Meta(description="One of the series' `pendingDrops`")]
-    is_merged: Annotated[bool, Meta(description="Whether the target has the change, or probably has it")]
+    is_merged: Annotated[bool, Meta(description="Whether the target has the change, or probably has it")] = False
 
 
 def _check_outcome(outcome: ChangeOutcome) -> None:

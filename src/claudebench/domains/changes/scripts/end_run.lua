@@ -3,7 +3,7 @@
 -- uses  presence clock persons event
 -- KEYS  runnotices
 -- ARGV  given_ms actor meta idle_ms text payload
--- Returns {position, 1 if the notice is new}. Workers that share a backlog end together, and only the first is reported.
+-- Returns {position, 1 if the notice is new}. Of workers that end together, only the first is reported.
 local member = calling_member()
 local packed = redis.call('HGET', k_runnotices, person(member))
 if packed and cmsgpack.unpack(packed).at_ms >= now_ms - idle_ms then return {last_position(), 0} end
