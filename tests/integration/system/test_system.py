@@ -262,6 +262,12 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
         {"series": "s", "term": 1, "outcomes": [{"id": "a" * 12, "state": "landed", "revision": 1}]},
         "change.landed",
     ),
+    (
+        "change.finish_merge",
+        {"series": "s", "clone": "c", "revisions": [{"id": "a" * 12, "revision": 1}]},
+        "change.merged_locally",
+    ),
+    ("change.finish_drop", {"series": "s", "term": 1, "id": "a" * 12}, "change.merged_locally"),  # nothing is dropped
     ("change.end_run", {"summary": {}}, "change.run_ended"),
     ("task.complete", {"id": "t-1", "instanceId": "w"}, "task.completed"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),
@@ -322,6 +328,8 @@ async def test_every_changing_command_is_tested(client: RawClient) -> None:
         "hook.subagent_end",
         "hook.stop",
         "hook.idle",
+        "hook.take_instructions",
+        "agent.track_instructions",
         "hook.file_changed",
         "hook.permission_request",
         "lease.take",
