@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client.address import find_current_workspace
-from claudebench.errors import SettingsError
+from claudebench.errors import SettingsError, Unauthorized
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -55,31 +55,42 @@ def worktree_prefix(workspace: str, agent_names: Sequence[str]) -> str:
 
 def author_name() -> str:
     """Return the author name for a comment or message that is written outside an agent session."""
-    # A worker sets this variable for its program, which must not write under the user's name.
-    return "worker" if os.environ.get("CLAUDEBENCH_TASK") else current_user_name()
+    return "worker" if is_run_by_worker() else current_user_name()
 
 
-def is_run_by_program(*, is_server_remote: bool) -> bool:
-    """Return whether an agent, or a worker's program, setup or check, has started this process.
+def is_run_by_worker() -> bool:
+    """Return whether a worker's program, setup, commit hook or check has started this process."""
+    import psutil
 
-    A server on this machine recognises agents by their processes. For a remote one, their names must do.
-    """
+    if os.environ.get("CLAUDEBENCH_TASK"):
+        return True
+    for process in psutil.Process().parents():
+        with suppress(psutil.Error, OSError):
+            is_supervisor = any(word.endswith(SUPERVISOR) for word in process.cmdline())
+            if is_supervisor and os.getsid(process.pid) == process.pid:  # `lock run` stays in the user's session
+                return True
+    return False
+
+
+def require_user() -> None:
+    """Raise `Unauthorized` under a worker. Its programs can read the user's files, so this only prevents mistakes."""
+    if is_run_by_worker():
+        raise Unauthorized("only the user can do this, and not a worker's program, setup or check; ask the user")
+
+
+def is_run_by_agent() -> bool:
+    """Guess from variables and process names whether a coding agent has started this process."""
     import psutil
 
     from claudebench.known_agents import KNOWN_AGENTS
 
-    if os.environ.get("CLAUDEBENCH_TASK"):
+    if any(map(os.environ.get, AGENT_VARIABLES)):
         return True
-    if is_server_remote and any(map(os.environ.get, AGENT_VARIABLES)):
-        return True
-    agents = {agent.program for agent in KNOWN_AGENTS.values()} if is_server_remote else set()
+    agents = {agent.program for agent in KNOWN_AGENTS.values()}
     for process in psutil.Process().parents():
         with suppress(psutil.Error, OSError):
-            words = process.cmdline()
-            is_supervisor = any(word.endswith(SUPERVISOR) for word in words)
-            if is_supervisor and os.getsid(process.pid) == process.pid:  # `lock run` stays in the user's session
-                return True
-            if any(PurePath(word).stem in agents for word in words[:2]):  # the first word can be an interpreter
+            words = process.cmdline()[:2]  # the first word can be an interpreter
+            if any(PurePath(word).stem in agents for word in words):
                 return True
     return False
 

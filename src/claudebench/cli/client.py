@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 
 import click
 
-from claudebench.cli.caller import current_user_name, current_workspace, is_run_by_program
+from claudebench.cli.caller import current_user_name, current_workspace, is_run_by_agent, is_run_by_worker, require_user
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
 from claudebench.client.address import check_server_user, read_token_file
@@ -123,7 +123,10 @@ def find_user_token(client: TerminalClient) -> str:
     """Return the user's personal token for the client's server: their member token or the operator token.
 
     Returns '' if there is none, or if the user passed a token explicitly, which must not be replaced.
+    Nothing that a worker runs gets the token.
     """
+    if is_run_by_worker():
+        return ""
     token = client.options()["token"]
     membership = find_membership(client.url)
     if membership and token in {"", read_token_file(membership.agent_token_file)}:
@@ -253,12 +256,14 @@ class TerminalClient(client.Client):
         """
         if self.acts_as_user == "never":
             return None
-        user_client = self._find_user_client()
-        if not user_client:
-            return None
         # `right`: the command is not for agents. `token`: the server wants a valid token. `person`: this particular
         # change, such as retrying a dead letter, needs a member or the operator.
         reason = refusal.data.get("reason")
+        if reason == "right":
+            require_user()  # the server's message would advise a worker's program to pass the user's token
+        user_client = self._find_user_client()
+        if not user_client:
+            return None
         if self.acts_as_user == "always" or reason in {"right", "token"}:
             return user_client
         is_interactive = os.isatty(0) and os.isatty(2)  # stdin and stderr
@@ -350,8 +355,9 @@ def call_in_session(client: TerminalClient, method: str, metadata: dict[str, str
 
 def call_as_author(client: TerminalClient, method: str, metadata: dict[str, str], params: dict[str, Any]) -> Any:
     """Send a comment or a message. If the user has typed it, their personal token makes it an instruction."""
-    is_server_remote = find_membership(client.url) is not None
-    if os.environ.get(SESSION_VARIABLE) or is_run_by_program(is_server_remote=is_server_remote):
+    # A server on this machine recognises agents by itself.
+    is_remote_agent = find_membership(client.url) is not None and is_run_by_agent()
+    if os.environ.get(SESSION_VARIABLE) or is_remote_agent or is_run_by_worker():
         return call_in_session(client, method, metadata, params | {"relayed": True})
     user_client = client._find_user_client()  # noqa: SLF001 - of this module
     return call_in_session(user_client or client, method, metadata, params)

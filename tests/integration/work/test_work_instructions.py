@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.command_line import run_command
+from tests.integration.repositories import commit_files
 from tests.integration.work.backlog import HELD_CHECK
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+IF_INSTRUCTED = """if grep -q '"isInstruction":' ~/$task.json; then"""
 
 
 async def test_a_comment_during_the_check_starts_another_round(backlog: Backlog) -> None:
@@ -51,3 +53,62 @@ async def test_an_instruction_outlives_a_killed_agent(backlog: Backlog) -> None:
     assert backlog.files == ["list", "vat"]
     assert "Call it vat" in backlog.prompt("t-1")
     assert not (backlog.home / "wasted").exists()
+
+
+async def test_an_instruction_takes_one_change_out_of_a_batch(backlog: Backlog) -> None:
+    """Its agent runs again, and the batch's other change lands without another run."""
+    await backlog.add("touch slow")
+    await backlog.add(f"wait_until [ -e ~/checking ]; {IF_INSTRUCTED} mv tax vat; else touch tax; fi")
+    await backlog.add("wait_until [ -e ~/checking ]; touch other")
+    hold_batch = "if [ -e tax -a -e other ]; then touch ~/batch; while [ -e ~/batch ]; do sleep 0.05; done; fi"
+
+    async with backlog.working("--agents", "3", check=f"{HELD_CHECK}; {hold_batch}"):
+        await backlog.wait_for_state("t-2", "queued")
+        await backlog.wait_for_state("t-3", "queued")
+        backlog.release()
+        await backlog.wait_for_file("batch")
+        await backlog.decide("task.comment", "t-2", text="Call it vat")
+        (backlog.home / "batch").unlink()
+
+    assert backlog.files == ["list", "other", "slow", "vat"]
+    assert sorted(backlog.runs) == ["t-1", "t-2", "t-2", "t-3"]
+
+
+async def test_an_instruction_overrules_a_split_and_no_change(backlog: Backlog) -> None:
+    """Both agents run again, so that no part is created and no question is asked."""
+    split = """report split Begun --parts '{"text": "Two"}' --parts '{"text": "Three"}'"""
+    for first_run in (split, "true"):
+        await backlog.add(f"{IF_INSTRUCTED} touch $task; else {first_run}; touch ~/$task; wait_until [ -e ~/go ]; fi")
+
+    async with backlog.working("--agents", "2"):
+        for task_id in ("t-1", "t-2"):
+            await backlog.wait_for_file(task_id)
+            await backlog.decide("task.comment", task_id, text="Do it yourself")
+        backlog.release()
+
+    assert backlog.files == ["list", "t-1", "t-2"]
+
+
+async def test_an_evicted_change_is_not_replayed_past_an_instruction(backlog: Backlog) -> None:
+    """It would apply without an agent, but an instruction has arrived since its landing."""
+    await backlog.add("if again; then keep_both_sides list; else echo mine > list; fi")
+    await backlog.add(f"{IF_INSTRUCTED} mv tax vat; else touch tax; fi", dependsOn=["t-1"])
+    await backlog.work()
+    await backlog.decide("task.comment", "t-2", text="Call it vat")
+    commit_files(backlog.shop, {"list": "theirs\n"})
+
+    await backlog.work()
+
+    assert backlog.files == ["list", "vat"]
+
+
+async def test_a_check_cannot_answer_for_the_user(backlog: Backlog) -> None:
+    """The command line loads no personal token under a worker, even with an empty environment."""
+    await backlog.add("true")
+    await backlog.add("")
+    answer = f"env -i HOME=$HOME {sys.executable} -m claudebench task answer t-1 Forged {' '.join(backlog.address)}"
+
+    await backlog.work(check=f"[ ! -e t-2 ] || {answer} 2> ~/reply; true")
+
+    assert "only the user can" in (backlog.home / "reply").read_text()
+    assert backlog.runs == ["t-1", "t-2"]

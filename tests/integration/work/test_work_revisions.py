@@ -246,5 +246,5 @@ async def test_the_program_of_a_task_cannot_merge(backlog: Backlog) -> None:
 
     await backlog.work()
 
-    assert "only the user can merge" in backlog.read("reply")
+    assert "only the user can" in backlog.read("reply")
     assert not (backlog.shop / "new").exists()

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import re
 import sys
 from typing import TYPE_CHECKING
 
 import click
 
+from claudebench.cli.caller import require_user
 from claudebench.cli.parsing.groups import GroupWithDefault
 from claudebench.cli.parsing.options import example, json_option, with_client
-from claudebench.errors import Unauthorized
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -44,7 +43,7 @@ def show(client: TerminalClient, id_: str | None, diff: bool, interactive: bool,
     from claudebench.cli.review.web import review_in_browser
 
     if interactive or web:
-        _refuse_task_program()
+        require_user()
     if sum([interactive, web, json]) > 1:
         raise click.UsageError("use only one of -i, --web and --json")
     if interactive and not (sys.stdin.isatty() and sys.stdout.isatty()):
@@ -70,7 +69,7 @@ def merge(client: TerminalClient, ids: tuple[str, ...], yes: bool, json: bool) -
     """
     from claudebench.cli.review.steps import open_review
 
-    _refuse_task_program()
+    require_user()
     with open_review(client, json=json) as commands:
         commands.merge(ids, yes=yes)
 
@@ -86,7 +85,7 @@ def reject(client: TerminalClient, id_: str, reason: str, json: bool) -> None:
 
     if not reason.strip() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
         raise click.BadParameter(f"write what is wrong, in at most {REASON_BYTES_MAX} bytes", param_hint="REASON")
-    _refuse_task_program()
+    require_user()
     with open_review(client, json=json) as commands:
         commands.reject(id_, reason)
 
@@ -103,7 +102,7 @@ def drop(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
     """
     from claudebench.cli.review.steps import open_review
 
-    _refuse_task_program()
+    require_user()
     with open_review(client, json=json) as commands:
         commands.drop(id_, yes=yes)
 
@@ -120,12 +119,6 @@ def allow(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
     """
     from claudebench.cli.review.steps import open_review
 
-    _refuse_task_program()
+    require_user()
     with open_review(client, json=json) as commands:
         commands.allow(id_, yes=yes)
-
-
-def _refuse_task_program() -> None:
-    """Keep a task's program from deciding by mistake. It runs as the user, so this cannot stop a hostile one."""
-    if task_id := os.environ.get("CLAUDEBENCH_TASK"):
-        raise Unauthorized(f"this program runs for {task_id}; only the user can merge, allow, reject or drop a change")

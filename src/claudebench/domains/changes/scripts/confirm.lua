@@ -30,13 +30,6 @@ local function is_accepted(candidate)
   return accepts_revision(c, candidate.revision)
 end
 
--- The same script checks and closes, so an instruction either stops the landing or is reported as too late.
-local function close_tasks(candidates)
-  for _, candidate in ipairs(candidates) do
-    if candidate.epoch then close_instructions(load_task(load_change(candidate.id).n)) end
-  end
-end
-
 local function add_base(s)
   local bases = {base}
   for _, earlier in ipairs(s.bases) do
@@ -54,10 +47,13 @@ local refused = {}
 for _, candidate in ipairs(candidates) do
   if not is_accepted(candidate) then refused[#refused + 1] = candidate.id end
 end
-for _, candidate in ipairs(candidates) do
-  if candidate.digest and #refused == 0 then reserve_merge(candidate.id) end
+if #refused == 0 then
+  for _, candidate in ipairs(candidates) do
+    if candidate.digest then reserve_merge(candidate.id) end
+    -- The same script checks and closes, so an instruction either stops the landing or is reported as too late.
+    if candidate.epoch then close_instructions(load_task(load_change(candidate.id).n)) end
+  end
 end
-if not refused[1] then close_tasks(cmsgpack.unpack(revisions)) end
 if base ~= '' then add_base(s) end
 store_series(s)
 return {last_position(), refused, is_repeatable = true}
