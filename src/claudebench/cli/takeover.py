@@ -93,7 +93,7 @@ class TerminalTakeover:
                 note = click.prompt("A note for the agent (optional)", default="", show_default=False, err=True)
                 hand_back(self._client, self._task_id, note)
                 return 0
-            if not self._run(takeover.save_work()).file_count:
+            if not self._save_work(takeover).file_count:
                 return self._submit_unchanged(takeover)
             if message:
                 takeover.set_message(message)
@@ -105,7 +105,14 @@ class TerminalTakeover:
         worktree_lock.callback(lambda: self._run(opened.aclose()))
         opening = hold.take_over(self._client, self._queue, self._worktrees, self._task_id, self._progress.show)
         with self._progress.waiting():
-            return self._run(opened.enter_async_context(opening))
+            takeover = self._run(opened.enter_async_context(opening))
+        _print_backups(takeover)
+        return takeover
+
+    def _save_work(self, takeover: hold.TaskTakeover) -> CodeChange:
+        change = self._run(takeover.save_work())
+        _print_backups(takeover)
+        return change
 
     def _work(self, takeover: hold.TaskTakeover, *, shell: bool) -> TakeoverChoice:
         """Open the user's session, and return what they choose afterwards. Without a terminal, only hold the task."""
@@ -118,7 +125,7 @@ class TerminalTakeover:
         if not has_resumed:
             output.print_note("Opening a shell there. Type `exit` when you are done.")
             _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, takeover.worktree.environment)
-        _print_files(self._run(takeover.save_work()))
+        _print_files(self._save_work(takeover))
         return _choose(takeover)
 
     def _open_conversation(self, takeover: hold.TaskTakeover) -> bool:
@@ -170,6 +177,8 @@ class TerminalTakeover:
             if task["status"] == "pending":
                 output.print_note("A worker continues from here. If none is running: claudebench work")
             return 1
+        if task["metadata"].get("worktree"):
+            output.print_note(f"To land any later edits, too: claudebench task takeover {self._task_id} --submit")
         output.print_note("To merge it: claudebench review")
         if dependents:
             output.print_note(f"{list_names(dependents)} can build on it. If no worker is running: claudebench work")
@@ -220,6 +229,13 @@ def _run_in_foreground(command: Sequence[str], directory: Path, environment: Map
         raise SettingsError(f"{command[0]} cannot be started: {error.strerror}") from None
     finally:
         signal.signal(signal.SIGINT, handler)
+
+
+def _print_backups(takeover: hold.TaskTakeover) -> None:
+    """Name the new branches with work that has left the files, as after a drop or an unfinished rebase."""
+    for branch in takeover.worktree.backups:
+        output.print_note(f"Some earlier work is no longer in the worktree. It is saved on the branch {branch}.")
+    takeover.worktree.backups.clear()
 
 
 def _print_files(change: CodeChange) -> None:

@@ -81,6 +81,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         dropped_revision: the latest dropped revision whose work has been taken out of this worktree.
         folder: where the agent runs, relative to the worktree.
         takeover_start: the commit after which the user's own commits begin; '' once an agent has continued.
+        is_open_to_user: the user can edit the files at any time; set by a takeover, until an agent continues.
         is_from_user: the user has submitted the work, so a problem returns it to them instead of to an agent.
     """
 
@@ -100,6 +101,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     dropped_revision: int = 0
     folder: str = ""
     takeover_start: str = ""
+    is_open_to_user: bool = False
     is_from_user: bool = False
 
 

@@ -559,6 +559,8 @@ class TaskLoop:
         was_pending = self._unsent_outcomes.pop((job.id, job.epoch), None)
         if not was_pending or not isinstance(reply, ClaudeBenchError):
             return
+        if isinstance(reply, Stale) and outcome.method == "task.release":  # it is released already, as by a takeover
+            return
         log.warning("%s: the server refused the outcome: %s", job.id, reply)
         is_still_held = isinstance(reply, InvalidParams | LimitReached) or reply.data.get("reason") == "unlanded"
         if is_still_held and outcome.method != "task.fail":

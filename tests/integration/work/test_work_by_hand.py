@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import signal
 import sys
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
+from tests.integration.work.backlog import HELD_CHECK
 from tests.support.terminal import open_terminal
 
 from claudebench.client.async_client import AsyncClient
@@ -31,6 +34,13 @@ ELSEWHERE = {"path": "/nowhere/shop.worktrees/t-1", "branch": "claudebench/t-1",
 async def run_task(backlog: Backlog, *words: str, folder: Path | None = None) -> CommandResult:
     """Run `claudebench task`."""
     return await run_command(folder or backlog.shop, "task", *words, *backlog.address, environment=backlog.variables)
+
+
+async def hold_new_task(backlog: Backlog) -> Path:
+    """Create t-1, take it over, and return its worktree."""
+    await backlog.add("", maxAttempts=1)
+    await run_task(backlog, "takeover", "t-1")
+    return backlog.home / f"shop.worktrees/{backlog.address[-1]}-t-1"
 
 
 async def start_elsewhere(backlog: Backlog) -> None:
@@ -144,3 +154,84 @@ async def test_the_hold_is_fenced_and_lasts(backlog: Backlog, shared: Server) ->
     assert "task takeover t-1" in (await call("task.why", id="t-1"))["nextStep"]
     async with AsyncClient(shared.url, workspace=backlog.address[-1]) as client:
         assert not await _is_abandoned(StoredWorktree("t-1", "t-1", held["createdAt"], 2 * IDLE_MAX_S), client)
+
+
+async def test_edits_after_an_interrupted_setup_or_hook_land(backlog: Backlog) -> None:
+    """They are not mistaken for the output of the step in which the takeover was killed."""
+    pause = "if [ -e ~/pause ]; then mv ~/pause ~/paused; exec sleep 600; fi"
+    await backlog.work("--setup", pause)
+    hook = backlog.shop / ".git/hooks/pre-commit"
+    hook.parent.mkdir(exist_ok=True)
+    hook.write_text(f"#!/bin/sh\n{pause}\n")
+    hook.chmod(0o755)
+    await backlog.add("")
+    command = (sys.executable, "-m", "claudebench", "task", "takeover", "t-1", "--submit", *backlog.address)
+    variables = {"PATH": os.environ["PATH"], **backlog.variables}
+
+    for step in ("setup", "hook"):
+        (backlog.home / "pause").touch()
+        process = await asyncio.create_subprocess_exec(*command, cwd=backlog.shop, env=variables)
+        await backlog.wait_for_file("paused")
+        process.kill()
+        await process.wait()
+        (backlog.home / "paused").unlink()
+        (backlog.home / f"shop.worktrees/{backlog.address[-1]}-t-1/after-{step}").touch()
+        await run_task(backlog, "takeover", "t-1")
+    await run_task(backlog, "takeover", "t-1", "--submit")
+
+    assert backlog.files == ["after-hook", "after-setup", "list"]
+
+
+async def test_a_commit_during_the_check_is_kept(backlog: Backlog) -> None:
+    """The worktree outlives the landing, and the next submission lands that commit."""
+    await backlog.work(check=HELD_CHECK)
+    worktree = await hold_new_task(backlog)
+    (worktree / "slow").touch()
+    submission = asyncio.create_task(run_task(backlog, "takeover", "t-1", "--submit"))
+    await backlog.wait_for_file("checking")
+    (worktree / "list").write_text("late\n")
+    git(worktree, "commit", "-am", "Finish the list")
+    backlog.release()
+
+    assert "later edits" in (await submission).err
+    await run_task(backlog, "takeover", "t-1", "--submit")
+    assert backlog.read("list") == "late"
+    assert not worktree.exists()
+
+
+async def test_a_comment_during_a_submission_costs_no_attempt(backlog: Backlog) -> None:
+    """The takeover has no agent to read it, so the task waits for a worker."""
+    await backlog.work(check=HELD_CHECK)
+    (await hold_new_task(backlog) / "slow").touch()
+    submission = asyncio.create_task(run_task(backlog, "takeover", "t-1", "--submit"))
+    await backlog.wait_for_file("checking")
+    await backlog.decide("task.comment", "t-1", text="Add tests")
+    backlog.release()
+    await submission
+
+    task = await backlog.get("t-1")
+    assert (task["status"], task["attempts"]) == ("pending", 0)
+
+
+async def test_a_takeover_after_a_drop_names_the_saved_edits(backlog: Backlog) -> None:
+    """The dropped work is on a branch, and the new work is protected like any other."""
+    await backlog.add("")
+    await backlog.work()
+    await run_task(backlog, "takeover", "t-1")
+    (backlog.home / f"shop.worktrees/{backlog.address[-1]}-t-1/mine").touch()
+    await backlog.decide("change.drop", "t-1")
+
+    assert "t-1-kept-" in (await run_task(backlog, "takeover", "t-1")).err
+    with pytest.raises(Conflict, match="has not landed"):
+        await backlog.client.call("task.delete", id="t-1")
+
+
+async def test_a_task_that_was_stopped_without_work_can_be_deleted(backlog: Backlog) -> None:
+    """Its empty worktree was removed, so nothing is left behind."""
+    await backlog.add("touch ~/begun; wait_until false")
+    async with backlog.working() as worker:
+        await backlog.wait_for_file("begun")
+        os.kill(worker.pid, signal.SIGINT)
+        os.kill(worker.pid, signal.SIGTERM)
+
+    assert (await backlog.client.call("task.delete", id="t-1"))["deleted"]

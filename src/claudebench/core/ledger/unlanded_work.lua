@@ -17,7 +17,8 @@ local function has_unlanded_work(t)
   local is_done_by_parts = t.options.split_epoch and not t.options.precedes_parts
   if is_done_by_parts then return false end
   local c = change_of(t)
-  if c and (is_change_done(c) or c.state == 'dropped' or c.state == 'set_aside') then return false end
+  local is_settled = c and (is_change_done(c) or c.state == 'dropped' or c.state == 'set_aside')
+  if is_settled and not is_taken_over(t) then return false end
   if c and c.landed_revision > c.dropped_revision then return true end
   return is_task_worktree(cmsgpack.unpack(redis.call('HGET', k_task(t.n), 'metadata')).worktree)
 end

@@ -148,6 +148,8 @@ class ProgramPool:
         Raises:
             Paused: all suitable programs are paused, or the queue is.
         """
+        if not self._defaults:  # a takeover lands work without any program
+            raise Paused("it needs an agent")
         candidates = self._find_states(chosen) or [self._add_model(chosen)]
         usable = [state for state in candidates if state.is_usable]
         if self._queue_pause_reason or not usable:

@@ -162,6 +162,7 @@ class TaskRounds:
             if self._state.is_from_user:
                 raise AskUser(describe_return(self._job.id, self._state.feedback))
             self._state.takeover_start = ""
+            self._state.is_open_to_user = False
             self._state.folder = str(self._worktree.directory.relative_to(self._worktree.path))
             is_repair = self._state.phase is RoundPhase.REPAIR
             if is_repair and attempt.change.repairs >= REPAIRS_MAX:

@@ -15,7 +15,7 @@ from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.batches import BatchLander
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import LANDED, CodeChange, TaskStage, list_names, quote_output
+from claudebench.work.model import LANDED, CodeChange, TaskStage, is_taken_over, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
@@ -24,7 +24,7 @@ from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.runner.user_work import returning_to_user
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
-from claudebench.worker.job import AskUser, FailTask, Paused, SplitTask
+from claudebench.worker.job import Paused, SplitTask
 
 if TYPE_CHECKING:
     from claudebench.work.merge_queue.queue import MergeQueue
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
 REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
+LAST_CALL_S = 5.0  # a worker that is stopping must not wait long for an absent server
 
 
 class MergeQueueRunner:
@@ -177,10 +178,20 @@ class MergeQueueRunner:
                 if earlier.saved_branch and attempt.change.is_done and worktree.has_restored(earlier.commits):
                     await self.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])
                 await self._clean_up(attempt, worktree)
-        except (AskUser, FailTask, TaskInterrupted):
+        except (Exception, asyncio.CancelledError):
             if worktree and not worktree.path.exists():  # it was removed, because it had no change
-                await attempt.save_metadata(worktree=None)
+                with suppress(TaskInterrupted, TimeoutError):
+                    await asyncio.wait_for(self._forget_worktree(job), LAST_CALL_S)
             raise
+
+    async def _forget_worktree(self, job: Job) -> None:
+        """Take a removed worktree out of the task's metadata, where it would count as work that has not landed."""
+        task = await self.programs.call("task.get", id=job.id)
+        # A second Ctrl-C releases the task before its job has ended, which adds one to the epoch.
+        has_new_holder = task["epoch"] > job.epoch + 1 or is_taken_over(task)
+        if not has_new_holder:
+            updates = {"metadata": {"worktree": None}}
+            await self.programs.call("task.update", id=job.id, epoch=task["epoch"], updates=updates)
 
     async def _clean_up(self, attempt: CodingAttempt, worktree: Worktree) -> None:
         """Remove the worktree of a finished task, unless it has something that did not land."""
@@ -190,7 +201,7 @@ class MergeQueueRunner:
         if change.is_done and state.revision != change.landed_revision:
             leftovers = ["another change for this task"]
         else:
-            leftovers = await worktree.remove()
+            leftovers = await worktree.list_late_edits() or await worktree.remove()
         if leftovers:
             text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
             self._reporter.report(attempt.job, "kept", text)

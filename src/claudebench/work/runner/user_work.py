@@ -26,15 +26,15 @@ PROBLEMS = {
 @contextmanager
 def returning_to_user(worktree: Worktree) -> Iterator[None]:
     """Turn a question or a failure about the user's own work into a new hold. An interrupted submission continues."""
-    if not worktree.state.is_from_user:
-        yield
-        return
     try:
         yield
     except (AskUser, FailTask) as problem:
+        if not worktree.state.is_from_user:
+            raise
         _end_submission(worktree)
         raise AskUser(str(problem), TAKEN_OVER) from None
-    _end_submission(worktree)
+    if worktree.state.is_from_user:
+        _end_submission(worktree)
 
 
 def describe_return(task_id: str, feedback: Feedback) -> str:

@@ -147,7 +147,7 @@ async def take_over(
         client.call("change.take_over", id=task_id, epoch=task["epoch"])
         tip = await _read_tip(queue)
         show_step("waiting for the agent to stop" if task["status"] == "in_progress" else "preparing the worktree")
-        async with worktrees.check_out(task, tip, keep=True) as worktree:
+        async with worktrees.check_out(task, tip, is_for_user=True) as worktree:
             takeover = TaskTakeover(client, queue, task, worktree)
             await takeover.prepare()
             yield takeover

@@ -97,6 +97,7 @@ class Worktree:
         self.head_when_opened = files.record.head  # later commits were made without a worker
         self.state = files.record.state
         self.left_out: set[str] = set()  # the new files that the last snapshot took for the check's output
+        self.backups: list[str] = []  # the branches with work that was taken out of the files since they were opened
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
 
     @property
@@ -155,14 +156,18 @@ class Worktree:
         """Write `state` to disk, where it stays until `remove`."""
         self._files.save(state=self.state)
 
-    async def open(self, start: str) -> None:
+    async def open(self, start: str, *, is_for_user: bool = False) -> None:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
+            self.state.is_open_to_user = is_for_user
             await self._files.move_to(start, base=start, head=start)
             await self._set_up(start, start, is_untouched=True)
-        else:
-            snapshot = await self._save_work()
-            await self._set_up(snapshot.base, snapshot.commit)
+            return
+        if self.state.is_open_to_user:  # after an interrupted setup, any new file can be the user's
+            self._files.save(task_files=None)
+        snapshot = await self._save_work()
+        self.state.is_open_to_user |= is_for_user
+        await self._set_up(snapshot.base, snapshot.commit)
 
     async def snapshot(self) -> Snapshot:
         """Commit all that the agent left, except caches, nested repositories and the output of setup and check.
@@ -222,6 +227,13 @@ class Worktree:
         new_files = untracked.split("\0")[:-1]
         paths = [line.split("\t", 2)[2] for line in counted.split("\0")[:-1]] + new_files
         return sorted(set(paths) - self._foreign_files(paths) - self._check_output_among(new_files))
+
+    async def list_late_edits(self) -> list[str]:
+        """Return the paths that the user has changed since they submitted the work, whether committed or not."""
+        if not self.state.is_open_to_user or not self.state.submitted:
+            return []
+        await self._save_work()
+        return await self._git.changed_paths(self.state.submitted, self.head)
 
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
@@ -486,7 +498,9 @@ class Worktree:
 
     async def _back_up(self, commit: str) -> None:
         """Create a branch for a commit that would otherwise become unreachable."""
-        await self._git.run("update-ref", f"refs/heads/{self.branch}-kept-{commit[:8]}", commit)
+        branch = f"{self.branch}-kept-{commit[:8]}"
+        await self._git.run("update-ref", f"refs/heads/{branch}", commit)
+        self.backups.append(branch)
 
 
 class Worktrees:
@@ -507,12 +521,12 @@ class Worktrees:
         start: str,
         on_output: Callable[[bytes], None] = lambda _: None,
         *,
-        keep: bool = False,
+        is_for_user: bool = False,
     ) -> AsyncIterator[Worktree]:
         """Yield a task's worktree. A new one begins at `start`. Afterwards it is removed if it has no work.
 
         This waits while another program of the task runs on this machine. `on_output` receives the setup's output.
-        With `keep`, the worktree stays as the block leaves it, because the user may still be editing it.
+        With `is_for_user`, the worktree stays as the block leaves it, because the user may still be editing it.
 
         Raises:
             GitError: the worktree cannot be created.
@@ -525,11 +539,11 @@ class Worktrees:
                     continue
                 worktree = Worktree(files, self.project, change_id_of(task["id"], task["createdAt"]), on_output)
                 try:
-                    await worktree.open(start)
+                    await worktree.open(start, is_for_user=is_for_user)
                     yield worktree
                 finally:
                     with suppress(GitError, OSError):  # it stays; the outcome of the task does not change
-                        if not keep:
+                        if not is_for_user:
                             await worktree.close()
                 return
 

@@ -45,15 +45,16 @@ async def restore_checkpoint(files: WorktreeDirectory) -> None:
     if (files.git_dir / SAVED_DOT_GIT).exists():
         erase(files.path / ".git")
         shutil.move(files.git_dir / SAVED_DOT_GIT, files.path / ".git")
-    await files.move_to(checkpoint.commit)
-    untracked = await _list_untracked(files)
-    await asyncio.to_thread(_clean_up, files, checkpoint, untracked)
+    # The user's edits cannot be told from a hook's, so both stay, as after `git commit`.
+    if not files.record.state.is_open_to_user:
+        await files.move_to(checkpoint.commit)
+        for path in set(await _list_untracked(files)).difference(checkpoint.untracked):
+            await asyncio.to_thread(erase, files.path / path)
+    await asyncio.to_thread(_restamp_setup_files, files, checkpoint)
     file.unlink()
 
 
-def _clean_up(files: WorktreeDirectory, checkpoint: WorktreeCheckpoint, untracked: list[str]) -> None:
-    for path in set(untracked).difference(checkpoint.untracked):
-        erase(files.path / path)
+def _restamp_setup_files(files: WorktreeDirectory, checkpoint: WorktreeCheckpoint) -> None:
     # Output of the setup that a hook has rewritten must not count as the agent's work. The next setup repairs it.
     if rewritten := [path for path in checkpoint.setup_files if not files.is_from_setup(path)]:
         files.save(setup="", setup_files=files.record.setup_files | files.stamp_files(rewritten, set()))
