@@ -157,7 +157,17 @@ def test_the_guard_takes_no_flag_for_an_option_with_a_value() -> None:
     assert flags.isdisjoint(value_options("claudebench", ()))
 
 
-@for_each_row("line", ["$X halt", "config $X show", "data $X backup b", "event $X delivery pause"])
+@for_each_row(
+    "line",
+    [
+        "$X halt",
+        "config $X show",
+        "data $X backup b",
+        "event $X delivery pause",
+        "review $X merge",
+        "task $X takeover 1",
+    ],
+)
 def test_an_empty_variable_does_not_hide_the_name_of_a_command(line: str) -> None:
     """The shell removes such a word, so the operator's command would run."""
     assert decide(f"claudebench {line}") == "deny"
