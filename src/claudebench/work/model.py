@@ -17,6 +17,8 @@ LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
 TAKEN_OVER: Final = "taken over"
 """The kind of question that holds a task while its user works on it."""
+CUT_MARK = "@@ The rest of this file's patch is cut off @@"
+"""The last line of a patch that is too long to store."""
 FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
 """The line between the diffs of a change's commits. A file cannot imitate it, because its lines have a prefix."""
 

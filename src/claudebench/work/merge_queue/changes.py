@@ -7,10 +7,20 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.merge_queue.diffs import READ_BYTES_MAX, FileDiff, TreeDiff, read_diff
+from claudebench.work.merge_queue.diffs import READ_BYTES_MAX, FileDiff, read_diff
 from claudebench.work.merge_queue.generated_files import find_generated
+from claudebench.work.merge_queue.risks.rules import LOCK_FILE
 from claudebench.work.merge_queue.risks.search import describe_risks, find_risks
-from claudebench.work.model import DIFF_BYTES_MAX, FILES_BYTES_MAX, FOLLOW_UP_HEADING, CodeChange, FileChange, fit
+from claudebench.work.model import (
+    CUT_MARK,
+    DIFF_BYTES_MAX,
+    FILES_BYTES_MAX,
+    FOLLOW_UP_HEADING,
+    CodeChange,
+    FileChange,
+    fit,
+)
+from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -19,6 +29,7 @@ if TYPE_CHECKING:
     from claudebench.work.git import Git
 
 LONG_PATCH_LENGTH = 10_000
+CUT_PATCH_LENGTH = 20_000  # of the changed lines that remain
 
 
 async def describe_change(
@@ -31,7 +42,13 @@ async def describe_change(
     risks = await find_risks(git, project, diffs)
     risky_paths = {found.path for found in risks}
     generated_paths = await find_generated(git, diffs[0].old, files) - risky_paths if files else set()
-    patch = _join_commits(diffs, risky_paths, generated_paths)
+
+    def importance(file: FileDiff) -> tuple[bool, bool, bool]:
+        return file.path not in risky_paths, file.path in generated_paths, len(file.patch) > LONG_PATCH_LENGTH
+
+    _shorten_patches(sorted(files, key=importance), generated_paths, diff_bytes_max)
+    commits = ["\n".join(file.patch for file in sorted(diff.files, key=importance) if file.patch) for diff in diffs]
+    patch = f"\n{FOLLOW_UP_HEADING}\n".join(commits)
 
     change = CodeChange(diff=fit(patch[:diff_bytes_max], diff_bytes_max), warnings=describe_risks(risks))
     change.is_diff_cut = len(change.diff) < len(patch) or not all(file.is_complete for file in files)
@@ -46,14 +63,34 @@ async def describe_change(
     return change
 
 
-def _join_commits(diffs: list[TreeDiff], risky_paths: set[str], generated_paths: set[str]) -> str:
-    """Join the patches. The end may be cut off, so files with a warning come first, and generated files last."""
+def _shorten_patches(files: list[FileDiff], generated_paths: set[str], bytes_left: int) -> None:
+    """Cut or remove the patches that do not fit. Earlier files have priority, whichever commit they are in."""
+    for file in files:
+        is_bulk = file.path in generated_paths or LOCK_FILE.search(file.path)
+        allowance = bytes_left // 2 if is_bulk else bytes_left
+        if file.patch and _count_json_bytes(file.patch) > allowance:
+            start = _cut_patch(file.patch)
+            file.patch = start if _count_json_bytes(start) <= allowance else ""
+            file.is_complete = False
+        bytes_left -= _count_json_bytes(file.patch)
 
-    def order(file: FileDiff) -> tuple[bool, bool, bool]:
-        return file.path not in risky_paths, file.path in generated_paths, len(file.patch) > LONG_PATCH_LENGTH
 
-    commits = ["\n".join(file.patch for file in sorted(diff.files, key=order) if file.patch) for diff in diffs]
-    return f"\n{FOLLOW_UP_HEADING}\n".join(commits)
+def _cut_patch(patch: str) -> str:
+    """Return a patch's start. It keeps its digest in a rebuild, which can alter blob ids, line numbers and context."""
+    lines = []
+    length = 0
+    for line in patch.split("\n", CUT_PATCH_LENGTH)[:CUT_PATCH_LENGTH]:
+        if line.startswith(("+", "-")):
+            length += len(line)
+        if length > CUT_PATCH_LENGTH:
+            break
+        if not line.startswith("index "):
+            lines.append(line)
+    return "\n".join([*lines, CUT_MARK])
+
+
+def _count_json_bytes(text: str) -> int:
+    return len(msgspec.json.encode(to_utf8(text)))
 
 
 def _sum_by_file(files: list[FileDiff], generated_paths: set[str]) -> list[FileChange]:

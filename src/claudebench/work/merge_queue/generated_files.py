@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from claudebench.work.git import GitError
-from claudebench.work.merge_queue.diffs import read_blobs
+from claudebench.work.merge_queue.diffs import ABSENT_MODE, read_blobs
 from claudebench.work.merge_queue.risks.rules import LOCK_FILE
 
 if TYPE_CHECKING:
@@ -26,6 +26,11 @@ GENERATED_NAME = re.compile(
     r"(\.min\.(js|css)|\.(js|css)\.map|_pb2(_grpc)?\.pyi?|\.pb\.(go|cc|h)|\.(g|freezed)\.dart|\.lockfile"
     r"|\bnpm-shrinkwrap\.json|\bPackage\.resolved)\Z"
 )
+KNOWN_LOCK_FILE = re.compile(
+    r"(^|/)((bun|Cargo|composer|deno|flake|Gemfile|mix|pdm|Pipfile|pixi|Podfile|poetry|pubspec|uv|yarn)\.lock"
+    r"|package-lock\.json|packages\.lock\.json|pnpm-lock\.yaml|go\.sum)\Z"
+)
+REGULAR_MODE = "100644"
 
 
 async def find_generated(git: Git, base: str, files: Sequence[FileDiff]) -> set[str]:
@@ -36,13 +41,18 @@ async def find_generated(git: Git, base: str, files: Sequence[FileDiff]) -> set[
     for path in {file.path for file in files}:
         if path in attributes:
             is_generated = attributes[path]
-        elif GENERATED_NAME.search(path):
-            is_generated = path not in new_paths  # an agent can give its code any name
+        elif path in new_paths:  # an agent can give its code any name
+            is_generated = bool(KNOWN_LOCK_FILE.search(path))
         else:
-            is_generated = bool(LOCK_FILE.search(path))
+            is_generated = bool(GENERATED_NAME.search(path) or LOCK_FILE.search(path))
         if is_generated:
             generated.add(path)
-    return generated - {file.path for file in files if file.status == "R"}
+    return generated - {file.path for file in files if _is_renamed_or_retyped(file)}
+
+
+def _is_renamed_or_retyped(file: FileDiff) -> bool:
+    """Return whether a file gets another name, or becomes a link or a program."""
+    return file.status == "R" or file.mode not in {file.old_mode, REGULAR_MODE, ABSENT_MODE}
 
 
 async def _read_attributes(git: Git, base: str, paths: set[str]) -> dict[str, bool]:

@@ -18,12 +18,14 @@ from claudebench.work.merge_queue import takeover
 from claudebench.work.merge_queue.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
 from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.work.git import Git
+    from claudebench.work.merge_queue.commit_log import Patch
 
 SERIES_MAX = 1000  # commits
 BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series
@@ -103,17 +105,24 @@ async def read_merged_revisions(git: Git, target: str) -> dict[str, int]:
 async def patch_digests(git: Git, commits: Sequence[LoggedCommit]) -> dict[str, str]:
     """Return a SHA-256 digest of each commit's paths, modes and changed lines, by commit id.
 
-    Line numbers and context play no part, so a digest survives a replay. Blob ids take the place of the lines in a
-    binary file, and in a commit that is too large to read.
+    Line numbers, context and a changelog's new headings play no part, so a digest survives a replay. Blob ids take
+    the place of the lines in a binary file, and in a commit that is too large to read.
     """
     digests: list[str] = []
     while unread := commits[len(digests) :]:
         if patches := await read_patches(git, unread):
-            digests += map(_digest, patches)
+            digests += [_digest(_without_changelog_layout(patch)) for patch in patches]
         else:
             blob_ids = await git.run("diff-tree", *DIFF_OPTIONS, "--raw", "-z", unread[0].parent, unread[0].id, "--")
             digests.append(_digest(blob_ids))
     return {commit.id: digest for commit, digest in zip(commits, digests, strict=True)}
+
+
+def _without_changelog_layout(patch: Patch) -> Patch:
+    result = dict(patch)
+    for header in filter(is_changelog, patch):  # a header ends with the file's path
+        result[header] = [line for line in patch[header] if line.startswith("-") or not is_changelog_layout(line[1:])]
+    return result
 
 
 async def _look_up(git: Git, ids: Iterable[str]) -> list[LoggedCommit]:

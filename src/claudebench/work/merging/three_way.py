@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 LIST_FILES_MAX = 50  # in one merge; further ones are left to git
 LIST_BYTES_MAX = 8_000_000  # for all versions of one file together
+CHANGELOG_LAYOUT = re.compile(r"(#{1,4} [-\w .()\[\]]{1,40}|[-=~^]{3,}|Unreleased|Version [.\d]+)?\r?")
 CHANGELOG = re.compile(
     r"(change[-_ ]?log|changes|news|history|release[-_ ]?notes|releases)([-_.]v?\d[\d.x]*)?(\.(md|markdown|rst|txt))?",
     re.IGNORECASE,
@@ -119,6 +120,11 @@ def _mark_added_lines(base_text: str, their_text: str) -> str:
 async def without_paths(git: Git, tree: str, paths: Iterable[str]) -> str:
     """Return the tree of a commit or a tree, without these files. Paths that it lacks are ignored."""
     return await _edit_tree(git, tree, dict.fromkeys(paths, "")) or await git.run("mktree")
+
+
+def is_changelog_layout(line: str) -> bool:
+    """Return whether a changelog's line is blank or a short heading. Whichever change comes first adds such lines."""
+    return bool(CHANGELOG_LAYOUT.fullmatch(line))
 
 
 def is_changelog(path: str) -> bool:

@@ -11,16 +11,29 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.work.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:
     from claudebench.work.model import CodeChange
+    from claudebench.work.review.diff.model import PatchFile
 
 DIGEST_LENGTH = 32
 
 
 def digest_revision(revision: int, details: CodeChange) -> str:
     """Return the digest of a landed revision. Line numbers, context and the order of files play no part."""
-    files = sorted((file.commit_index, file.digest) for file in parse_diff(details.diff))
-    shown = (files, details.is_diff_cut, details.files, details.warnings)
+    patches = parse_diff(details.diff)
+    for patch in patches:
+        if is_changelog(patch.path):
+            _remove_layout(patch)
+    digests = sorted((patch.commit_index, patch.digest) for patch in patches)
+    files = [msgspec.structs.replace(file, added=0) if is_changelog(file.path) else file for file in details.files]
+    shown = (digests, details.is_diff_cut, files, details.warnings)
     return hashlib.sha256(msgspec.json.encode((revision, details.patch_digest, shown))).hexdigest()[:DIGEST_LENGTH]
+
+
+def _remove_layout(changelog: PatchFile) -> None:
+    """Remove the headings and blank lines that pass to the next change when a change is dropped."""
+    for hunk in changelog.hunks:
+        hunk.lines = [line for line in hunk.lines if line.kind != "added" or not is_changelog_layout(line.text)]

@@ -15,6 +15,7 @@ from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.diff.model import SIGNS, PatchFile, PatchLine
 from claudebench.work.review.diff.parser import parse_diff
+from claudebench.work.review.digest import digest_revision
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -122,6 +123,28 @@ async def test_a_cut_anywhere(shop: Path) -> None:
         assert interdiff(files, whole)
 
 
+async def test_a_huge_lock_file_is_cut_alone(shop: Path) -> None:
+    """It displaces no follow-up commit, and the digest stays when the target changes another line of it."""
+    packages = "".join(f"{number:0200}\n" for number in range(5000))
+    digests = set()
+    for start in (NUMBERS, NUMBERS * 3):
+        base = write_tree(shop, {"uv.lock": start, "a": "old\n"})
+        first = write_tree(shop, {"uv.lock": start + packages})
+        change = await describe(shop, (base, first), (first, write_tree(shop, {"a": "new\n"})))
+        files = parse_diff(change.diff, is_cut=change.is_diff_cut)
+        assert change.is_diff_cut
+        assert [(file.path, file.is_cut) for file in files] == [("uv.lock", True), ("a", False)]
+        digests.add(digest_revision(1, change))
+    assert len(digests) == 1
+
+
+async def test_lines_that_were_cut_off_count_as_new(shop: Path) -> None:
+    """A file that the user could read only in part is shown again, although the revision has left it alone."""
+    diff = (await describe(shop, (write_tree(shop, {}), write_tree(shop, {"a": NUMBERS})))).diff
+    [file] = interdiff(parse_diff(diff[:-20], is_cut=True), parse_diff(diff))
+    assert "+139" in changed_lines(file)
+
+
 async def test_condensed_padding(shop: Path) -> None:
     """Lines after a repeated one keep their true numbers."""
     [file] = await patch(shop, {}, {"a.py": "#\0\n" + "\n" * 50 + "payload\n"})
@@ -133,8 +156,9 @@ async def test_generated_files_come_last(shop: Path) -> None:
     attributes = "*.gen linguist-generated\nown.lock -linguist-generated\n"
     base = commit_files(shop, {"api/.gitattributes": attributes, "a.min.js": "1\n", "moved": NUMBERS})
     generated = ["Cargo.lock", "a.min.js", "api/v1/a.gen"]
-    files = dict.fromkeys([*generated, "api/own.lock", "new.pb.go", "z.py"], "2\n")
+    files = dict.fromkeys([*generated, "api/own.lock", "new.pb.go", "code.lock", "z.py"], "2\n")
     hiding = {".gitattributes": "*.py linguist-generated\n", "moved": None, "api/moved.gen": NUMBERS}
+    (shop / "uv.lock").symlink_to("z.py")
 
     change = await describe(shop, (base, commit_files(shop, {**files, **hiding})))
 

@@ -100,7 +100,7 @@ def _compare_files(old: PatchFile, new: PatchFile, *, may_locate: bool) -> Patch
         file.hunks = _compare_edits(_read_base(old) | _read_base(new), _list_edits(old), _list_edits(new))
     elif is_comparable and may_locate:
         _compare_across_bases(old, new, file)
-    elif not new.blob or new.blob != old.blob or not _has_same_base(old, new):
+    elif old.is_cut or not new.blob or new.blob != old.blob or not _has_same_base(old, new):
         file.hunks = new.hunks
         file.notes.append("The binary file has changed" if new.is_binary else WHOLE_PATCH_NOTE)
     return file if file.hunks or file.notes or file.status != "modified" else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from claudebench.work.model import FOLLOW_UP_HEADING
+from claudebench.work.model import CUT_MARK, FOLLOW_UP_HEADING
 from claudebench.work.review.diff.model import PatchFile, PatchHunk, PatchLine
 
 FILE_START = "diff --git "
@@ -33,7 +33,7 @@ def parse_diff(text: str, *, is_cut: bool = False) -> list[PatchFile]:
                 _join_type_change(files[-1], file)
             else:
                 files.append(file)
-    if files and is_cut:
+    if files and is_cut and f"\n{CUT_MARK}" not in text:
         files[-1].is_cut = True
     return files
 
@@ -100,7 +100,7 @@ def _read_header_field(file: PatchFile, name: str, value: str) -> None:
 def _read_hunk(file: PatchFile, text: str) -> None:
     first_line, *lines = text.split("\n")
     header = HUNK_HEADER.match(first_line)
-    if not header:
+    if not header:  # such as `CUT_MARK`
         file.is_cut = True
         file.notes += lines
         return
