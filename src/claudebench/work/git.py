@@ -47,12 +47,13 @@ class Git:
     """Runs git in a directory. `options` come before the subcommand.
 
     `locks` are descriptors of locked files. Git inherits them, so the locks last until git ends, even if the worker
-    dies.
+    dies. With `must_finish`, a cancelled call waits for git instead of stopping it.
     """
 
     directory: Path
     options: tuple[str, ...] = ()
     locks: tuple[int, ...] = ()
+    must_finish: bool = False
 
     async def run(
         self,
@@ -71,6 +72,9 @@ class Git:
         try:
             output, errors = await process.communicate(stdin)
         except asyncio.CancelledError:
+            if self.must_finish:
+                await process.communicate()
+                raise
             with suppress(OSError):  # it has ended
                 os.killpg(process.pid, signal.SIGTERM)  # also ends ssh and gpg, and lets git remove its lock files
             raise

@@ -143,7 +143,7 @@ class CloneCommands:
     async def reject(self, work: ToyWork) -> None:
         """Request the next version of the work."""
         series = await self._review()
-        decisions.reject(self.client, series, work.name, f"Write version {work.rejections + 1}", "user")
+        await decisions.reject(self.client, series, work.name, f"Write version {work.rejections + 1}", "user")
         work.rejections += 1
         work.is_dropped = False  # a rejection also brings a dropped change back
 

@@ -15,7 +15,6 @@ from claudebench.cli.review.comments import RejectionDraft
 from claudebench.errors import ClaudeBenchError, Conflict
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
-from claudebench.work.review.repository import find_change
 
 if TYPE_CHECKING:
     from claudebench.cli.review.steps import TerminalReview
@@ -49,7 +48,7 @@ class ReviewMove(IntEnum):
 
 @dataclass
 class ShownChange:
-    """The change on the screen. Decisions use its `series`, so they cannot apply to a revision that lands later."""
+    """The change on the screen. Decisions use its `series` and `digest`, so they cannot apply to a later revision."""
 
     series: ReviewedSeries
     item: ReviewItem
@@ -60,6 +59,12 @@ class ShownChange:
     def comparison(self) -> RevisionDiff | None:
         """What is shown instead of the whole diff, if anything."""
         return None if self.wants_whole_diff else self.since_rejection
+
+    @property
+    def digest(self) -> str:
+        """The digest that the server had when `series` was read. The item is read later, and may have a newer one."""
+        record = self.series.view.records.get(self.item.change_id)
+        return record.digest if record else self.item.digest
 
     @property
     def draft(self) -> RejectionDraft:
@@ -181,9 +186,10 @@ class InteractiveReview:
             output.print_rows([line] for line in results.describe_draft(reason, comments))
             if not click.confirm(f"Send {name} back to its agent with this?", default=True):
                 return False
-        self._require_unchanged(change)
         author = current_user_name()
-        rejection = decisions.reject(self._client, change.series, name, reason, author, comments=comments)
+        rejection = self._run(
+            decisions.reject(self._client, change.series, name, reason, author, comments=comments, digest=change.digest)
+        )
         change.draft.delete()
         output.print_rows([line] for line in results.describe_rejection(rejection))
         return True
@@ -193,15 +199,8 @@ class InteractiveReview:
         output.print_rows([line] for line in results.warn_of_drop(preview))
         if not click.confirm(f"Drop {change.item.id}?"):  # d is next to s on the keyboard
             return False
-        self._require_unchanged(change)
-        self._review.carry_out_drop(change.series, preview)
+        self._review.carry_out_drop(change.series, preview, change.digest)
         return True
-
-    def _require_unchanged(self, change: ShownChange) -> None:
-        """Raise `Conflict` if a revision has landed while the user was reading or writing."""
-        record = find_change(self._client, change.series, change.item.id).record
-        if record and record.landed_revision > change.item.revision:
-            raise Conflict(f"{change.item.id} has a new revision, so nothing was done", reason="digest")
 
     def _offer_merge(self) -> None:
         series = self._review.read_series()

@@ -51,7 +51,7 @@ class ReviewProgress:
             output.print_note(f"checking {description}")
 
     def announce(self, event: str, text: str) -> None:
-        if event not in set(ChangeState):  # the command's result names the changes that have left the series
+        if event not in {*ChangeState, "drop"}:  # the command's result names the changes that have left the series
             output.print_note(text)
 
     def show(self, description: str) -> None:
@@ -105,7 +105,7 @@ class TerminalReview:
     def reject(self, name: str, reason: str) -> None:
         """Return a change to its agent."""
         series, _ = self._try_to_read_series()
-        rejection = decisions.reject(self.client, series, name, reason, current_user_name())
+        rejection = self.run(decisions.reject(self.client, series, name, reason, current_user_name()))
         self._print(rejection, results.describe_rejection(rejection))
 
     def drop(self, name: str, *, yes: bool) -> None:
@@ -116,9 +116,9 @@ class TerminalReview:
             _confirm(list(results.warn_of_drop(preview)), f"Drop {preview.change.name}?", "Nothing was dropped")
         self.carry_out_drop(series, preview)
 
-    def carry_out_drop(self, series: ReviewedSeries, preview: decisions.DropPreview) -> None:
+    def carry_out_drop(self, series: ReviewedSeries, preview: decisions.DropPreview, digest: str | None = None) -> None:
         with self._progress.waiting():
-            drop = self.run(decisions.drop(self.client, series, preview, current_user_name()))
+            drop = self.run(decisions.drop(self.client, series, preview, current_user_name(), digest))
         self._print(drop, results.describe_drop(drop))
 
     def merge(self, names: Sequence[str], *, yes: bool) -> None:

@@ -189,6 +189,7 @@ class MergeQueue:
         """
         async with AsyncExitStack() as locks:
             await locks.enter_async_context(queue_up(self.refs.state_dir / "queue", wait=wait))
+            await self.refs.require_idle_checkout(wait=wait)
             if self.project.remote:
                 await locks.enter_async_context(hold_advisory_lock(self.client, "landing", inf if wait else 0))
             # The locks avoid wasted checks. This fences a process that has lost them.
@@ -237,7 +238,7 @@ class MergeQueue:
         for change in view.changes.values():
             if change.id in change_ids:
                 stored = await self.records.read_details(change.id) or CodeChange()
-                await self.records.record([await self._describe_landing(change, stored.check, stored.agent)])
+                await self.records.record([await self.describe_landing(change, stored.check, stored.agent)])
 
     async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
         """Move the landing branch to a series that has passed. `new` are its new revisions. This needs the turn.
@@ -252,7 +253,7 @@ class MergeQueue:
         changes = view.group(series.commits).values()
         landings = await asyncio.gather(
             *(
-                self._describe_landing(change, series.check, agents[change.id])
+                self.describe_landing(change, series.check, agents[change.id])
                 for change in changes
                 if change.id in agents
             )
@@ -273,7 +274,8 @@ class MergeQueue:
             await self.refs.swap(view.tips.published, top)
             await self.records.record(landings, passed=await self.checks.digest(top))
 
-    async def _describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
+    async def describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
+        """Return the outcome that records a change as landed, with its diff from git."""
         outcome = change.outcome(ChangeState.LANDED)
         outcome.details = await self.describe_for_record(change)
         outcome.details.check = check

@@ -89,6 +89,7 @@ class LandingRefs:
         self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
         # Holds the merge queue's lock files, and its `LocalNotes`.
         self.state_dir = common_dir / "claudebench-landing"
+        self._checkout_lock = self.state_dir / "checkout.lock"
         # The names of the series on the server. Without a remote, each clone has a series of its own.
         self.local_series = f"clone/{_read_clone_id(self.state_dir)}"
         target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
@@ -248,8 +249,7 @@ class LandingRefs:
         path = await self._find_checkout(ref)
         try:
             if path:
-                options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
-                await Git(Path(path)).run("merge", *options, new, env={"LC_ALL": "C"})
+                await self._fast_forward_checkout(Path(path), new)
             else:
                 await self._git.run(*FETCH, ".", f"{new}:{ref}")  # unlike update-ref, it refuses during a rebase
         except GitError as error:
@@ -258,6 +258,21 @@ class LandingRefs:
             raise Conflict(
                 f"{self._target_branch} cannot be moved ({error}). Tidy up its checkout, then merge again."
             ) from None
+
+    async def require_idle_checkout(self, *, wait: bool) -> None:
+        """Wait until a killed process's git has updated the target's checkout. Without `wait`, raise `Conflict`."""
+        async with _locked(self._checkout_lock, wait=wait):
+            pass
+
+    async def _fast_forward_checkout(self, path: Path, commit: str) -> None:
+        options = ("--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore")
+        async with _locked(self._checkout_lock) as lock:
+            # If git were stopped halfway, the files that it has written would look like the user's uncommitted work.
+            git = Git(path, ("-c", "maintenance.auto=false"), locks=(lock,), must_finish=True)
+            try:
+                await git.run("merge", *options, commit, env={"LC_ALL": "C"})
+            finally:
+                self._checkout_lock.unlink(missing_ok=True)  # a daemon that a filter has started may hold the lock
 
     async def _update_copy(self, tip: str) -> None:
         """Move the local landing branch to the remote's tip, unless the user has checked it out."""
@@ -335,15 +350,15 @@ def _read_clone_id(state_dir: Path) -> str:
 
 
 @asynccontextmanager
-async def _locked(path: Path, *, wait: bool = True) -> AsyncIterator[None]:
-    """Hold an exclusive lock on a file during the block. The file is created if necessary."""
+async def _locked(path: Path, *, wait: bool = True) -> AsyncIterator[int]:
+    """Hold an exclusive lock on a file during the block, and yield its descriptor. The file is created if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
         while not try_to_lock(file):  # a blocking flock cannot be cancelled
             if not wait:
                 raise Conflict("another process is using the merge queue")
             await asyncio.sleep(POLL_S)
-        yield
+        yield file.fileno()
 
 
 @asynccontextmanager

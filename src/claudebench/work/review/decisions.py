@@ -142,7 +142,7 @@ async def approve(client: Client, series: ReviewedSeries, name: str) -> None:
     client.call("change.approve", id=change.id, digest=digest)
 
 
-def reject(
+async def reject(
     client: Client,
     series: ReviewedSeries | None,
     name: str,
@@ -150,17 +150,25 @@ def reject(
     author: str,
     *,
     comments: Sequence[LineComment] = (),
+    digest: str | None = None,
 ) -> ReviewRejection:
-    """Return a change to its agent. It stays in the series meanwhile, so no branch moves and no check runs."""
+    """Return a change to its agent. It stays in the series meanwhile, so no branch moves and no check runs.
+
+    Raises:
+        Conflict: `digest` is given, and the server has another one by now.
+    """
     change = find_change(client, series, name)
+    identity = _identify(series, change)
     if series:  # their code comes from git, and only this clone knows the values of its ignored files
         comments = series.queue.screener.mask(list(comments))
+        identity |= await _correct_stored_diff(series, change)
     reply = client.call(
         "change.reject",
         reason=reason,
         comments=msgspec.to_builtins(comments),
         instanceId=author,
-        **_identify(series, change),
+        digest=digest,
+        **identity,
     )
     record = msgspec.convert(reply, ChangeRecord)
     rejection = ReviewRejection(
@@ -197,7 +205,9 @@ async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
     return DropPreview(change, list_affected(evictions), _find_dependents(client, change.name), only_closes=False)
 
 
-async def drop(client: Client, series: ReviewedSeries, preview: DropPreview, author: str) -> ReviewDrop:
+async def drop(
+    client: Client, series: ReviewedSeries, preview: DropPreview, author: str, digest: str | None = None
+) -> ReviewDrop:
     """Save a change on its branch, record the drop, and rebuild the series. After a kill, this can be repeated."""
     queue = series.queue
     change = preview.change
@@ -207,7 +217,7 @@ async def drop(client: Client, series: ReviewedSeries, preview: DropPreview, aut
         if preview.only_closes and in_git.record.is_in_series:
             # The server must first record that it is probably merged, or the drop would cancel its task.
             await queue.rebuild()
-    reply = client.call("change.drop", instanceId=author, **_identify(series, change))
+    reply = client.call("change.drop", instanceId=author, digest=digest, **_identify(series, change))
     result = ReviewDrop(
         id=change.name,
         branch=msgspec.convert(reply, ChangeRecord).saved_branch,
@@ -293,11 +303,27 @@ def _identify(series: ReviewedSeries | None, change: NamedChange) -> dict[str, A
     """Return the parameters that name a change in a decision, with what the server has not recorded about it."""
     outcome = _find_unrecorded(series, change) if series else None
     if series and outcome:
-        outcome = series.queue.screener.mask(outcome)
-        return {"id": change.id, "series": series.queue.refs.series, "landed": msgspec.to_builtins(outcome)}
+        return {"id": change.id, **_report_outcome(series, outcome)}
     if not change.record:
         raise Conflict(f"{change.name} has no change; to see why, type: claudebench task why {change.name}")
     return {"id": change.id}
+
+
+async def _correct_stored_diff(series: ReviewedSeries, change: NamedChange) -> dict[str, Any]:
+    """Return the parameters that replace a false stored diff, because the next revision is compared with it."""
+    in_git = series.unmerged.get(change.id)
+    record = change.record
+    if not in_git or not record or not record.details or record.state is not ChangeState.LANDED:
+        return {}
+    if record.digest == await digest_from_git(series.queue, in_git):
+        return {}
+    outcome = await series.queue.describe_landing(in_git, record.details.check, record.details.agent)
+    return _report_outcome(series, outcome)
+
+
+def _report_outcome(series: ReviewedSeries, outcome: ChangeOutcome) -> dict[str, Any]:
+    masked = series.queue.screener.mask(outcome)
+    return {"series": series.queue.refs.series, "landed": msgspec.to_builtins(masked)}
 
 
 def _find_unrecorded(series: ReviewedSeries, change: NamedChange) -> ChangeOutcome | None:

@@ -42,6 +42,15 @@ async def _execute(shop: Shop) -> None:
         pass
 
 
+async def _forge_diff(shop: Shop, true_text: str, false_text: str) -> None:
+    async with shop.queue.take_turn() as view:
+        [change] = view.changes.values()
+        forged = change.outcome(ChangeState.LANDED)
+        forged.details = await shop.queue.describe_for_record(change)
+        forged.details.diff = forged.details.diff.replace(true_text, false_text)
+        await shop.queue.records.record([forged])
+
+
 async def _has_executor(shop: Shop) -> bool:
     series, _ = await shop.queue.records.list_open(shop.queue.records.series)
     return series.has_executor
@@ -75,12 +84,7 @@ async def test_two_executors_merge_a_double_click_once(shop: Shop) -> None:
 async def test_a_forged_diff_is_replaced_and_not_merged(shop: Shop) -> None:
     """The approval of a harmless diff with a harmful patch's digest merges nothing, and the true diff appears."""
     await shop.land("t-1", {"run": "harmful\n"})
-    async with shop.queue.take_turn() as view:
-        [change] = view.changes.values()
-        forged = change.outcome(ChangeState.LANDED)
-        forged.details = await shop.queue.describe_for_record(change)
-        forged.details.diff = forged.details.diff.replace("harmful", "harmless")
-        await shop.queue.records.record([forged])
+    await _forge_diff(shop, "harmful", "harmless")
     await _request_merge(shop, "t-1")
     await _execute(shop)
 
@@ -181,3 +185,53 @@ async def test_the_terminal_merges_only_what_is_approved(shop: Shop) -> None:
     assert (preview.unshown, preview.unapproved) == ([], ["t-1"])
     with Client(**shop.client.options() | {"token": ""}) as agent, pytest.raises(Unauthorized):
         await decisions.preview_merge(agent, series, [])
+
+
+async def test_an_approval_survives_the_drop_of_a_changelog_heading(shop: Shop) -> None:
+    """A change stays approved when it inherits the heading above its entry from a dropped change."""
+    released = "## 1.0\n\n- old\n"
+    shop.git("merge", shop.commit_on(shop.git("rev-parse", "main"), {"CHANGELOG.md": released}))
+    await shop.land("t-1", {"CHANGELOG.md": f"## Unreleased\n\n- a\n\n{released}"})
+    await shop.land("t-2", {"CHANGELOG.md": f"## Unreleased\n\n- a\n- b\n\n{released}"})
+    await shop.drop("t-1")
+    await shop.queue.rebuild()
+    await _request_merge(shop, "t-2")
+    await _execute(shop)
+
+    assert (shop.path / "CHANGELOG.md").read_text() == f"## Unreleased\n\n- b\n\n{released}"
+
+
+async def test_a_rejected_diff_cannot_be_forged(shop: Shop) -> None:
+    """Neither before nor after a rejection can an agent alter the diff with which its revision will be compared."""
+    await shop.land("t-1", {"run": "harmless\n"})
+    await _forge_diff(shop, "harmless", "harmful")
+    with Client(**shop.client.options()) as user:
+        await decisions.reject(user, await read_reviewed_series(shop.queue), "t-1", "Again", "ada")
+    await _forge_diff(shop, "harmless", "harmful")
+
+    record = await shop.client.call("change.get", id="t-1", diff=True, revision=1)
+    assert "+harmless" in record["details"]["diff"]
+
+
+async def test_a_forged_merge_prevents_no_drop(shop: Shop) -> None:
+    """Without a remote, an agent cannot mark its change as merged but not pushed."""
+    await shop.land_each("a")
+    revisions = [{"id": (await shop.change("t-1")).id, "revision": 1}]
+    await shop.client.call("change.finish_merge", series=shop.queue.records.series, clone="x", revisions=revisions)
+
+    assert (await shop.client.call("change.drop", **await _read(shop, "t-1")))["state"] == "dropped"
+
+
+async def test_ctrl_c_leaves_no_half_written_checkout(shop: Shop) -> None:
+    """A merge that is cancelled while git writes the user's files is finished."""
+    old_target = shop.git("rev-parse", "main")
+    commit = shop.commit_on(old_target, {".gitattributes": "b filter=held\n", "b": "b"})
+    shop.git("config", "filter.held.smudge", "touch .git/writing; until [ -e .git/go ]; do sleep 0.05; done; cat")
+    move = asyncio.create_task(shop.queue.refs.move_local_target(old_target, commit))
+    await eventually((shop.path / ".git/writing").exists)
+    move.cancel()
+    asyncio.get_running_loop().call_soon((shop.path / ".git/go").touch)
+    await asyncio.wait([move])
+
+    assert shop.git("rev-parse", "main") == commit
+    assert not shop.git("status", "--porcelain")

@@ -12,7 +12,8 @@ local function may_finish(c, revision)
 end
 
 local function record_unpushed(c)
-  if c.is_unpushed then return end
+  -- A clone's own series has nothing to push, and no executor would correct the record.
+  if c.is_unpushed or not is_shared(series_name) then return end
   c.is_unpushed = true
   c.merge_clone = clone
   c.merge_requested_by = nil

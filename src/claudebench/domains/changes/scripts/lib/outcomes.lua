@@ -81,7 +81,9 @@ local function save_outcome(c, outcome, verb)
   end
   local is_latest = outcome.revision == c.landed_revision
   local former_digest = c.digest
-  save_change(c, is_latest and outcome.details or nil)
+  -- The next revision is shown as its difference from the rejected one, so a forged diff would hide lines.
+  local is_frozen = outcome.revision <= c.rejected_revision and (c.details_revision or c.earlier_revisions)
+  save_change(c, is_latest and not is_frozen and outcome.details or nil)
   if not verb and c.digest ~= former_digest then verb = 'refreshed' end
   if not verb then return end
   if verb == 'evicted' then
