@@ -119,11 +119,14 @@ async def merge(queue: MergeQueue, proposal: MergeProposal) -> MergeResult:
         Conflict: a change is no longer as proposed, or uncommitted work is in the way. Nothing is merged.
         MergeQueuePaused: the check fails, or the remote is unusable. Nothing is merged.
     """
-    async with queue.take_turn() as remote_view:
-        old_target = await queue.refs.read_local_target()
-        view = await view_from_local_target(queue, remote_view)
-        start = MergeStart(view, old_target, base=remote_view.tips.target)
-        return await merge_in_turn(queue, start, proposal, approvals={})
+    async with queue.take_turn() as view:
+        return await merge_in_turn(queue, await read_start(queue, view), proposal, approvals={})
+
+
+async def read_start(queue: MergeQueue, view: SeriesView) -> MergeStart:
+    """Return where a merge starts, given the view of the caller's turn."""
+    old_target = await queue.refs.read_local_target()
+    return MergeStart(await view_from_local_target(queue, view), old_target, base=view.tips.target)
 
 
 async def merge_in_turn(

@@ -201,20 +201,18 @@ class DecisionPass:
 
     async def _merge(self, view: SeriesView, requests: list[ChangeRecord]) -> None:
         queue = self._queue
-        old_target = await queue.refs.read_local_target()
-        local_view = await target.view_from_local_target(queue, view)
-        if local_view.tips.landed != view.tips.landed:
+        start = await target.read_start(queue, view)
+        if start.view.tips.landed != view.tips.landed:
             raise Stale("someone else has moved the landing branch")
         # The local target has these already, by hand or from an executor that was killed.
-        unpushed = [record for record in requests if record.id in view.changes and record.id not in local_view.changes]
+        unpushed = [record for record in requests if record.id in view.changes and record.id not in start.view.changes]
         await queue.records.finish_merge(_to_claims(unpushed))
         remaining = [record for record in requests if record not in unpushed]
         if not remaining:
             return
         await self._require_as_read(view, remaining)
         approvals = {record.id: record.digest for record in remaining}
-        proposal = await target.propose_merge(queue, local_view, approvals.keys())
-        start = target.MergeStart(local_view, old_target, base=view.tips.target)
+        proposal = await target.propose_merge(queue, start.view, approvals.keys())
         result = await target.merge_in_turn(queue, start, proposal, approvals)
         text = f"merged {list_names([change.name for change in result.changes])} into {queue.project.target}"
         if queue.project.remote:

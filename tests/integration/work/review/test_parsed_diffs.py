@@ -159,6 +159,7 @@ async def test_generated_files_come_last(shop: Path) -> None:
     files = dict.fromkeys([*generated, "api/own.lock", "new.pb.go", "code.lock", "z.py"], "2\n")
     hiding = {".gitattributes": "*.py linguist-generated\n", "moved": None, "api/moved.gen": NUMBERS}
     (shop / "uv.lock").symlink_to("z.py")
+    git(shop, "add", "uv.lock")
 
     change = await describe(shop, (base, commit_files(shop, {**files, **hiding})))
 
