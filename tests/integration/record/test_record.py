@@ -137,7 +137,7 @@ async def test_archived_tasks_have_all_fields_and_filters(asking: RawClient) -> 
     "DELETE FROM tasks WHERE n = 2",
     ("INSERT INTO tasks SELECT workspace, 99, status, priority, assigned_to, epoch, attempts, max_attempts, lease_ms, "
     "created_ms, updated_ms, finished_ms, dead_letter, waits_for, blocked, lost, releases, text, doc, metadata, "
-    "result, error, deleted, ms, seq, run_at_ms, type, parent, labels, description, arguments "
+    "result, error, deleted, ms, seq, run_at_ms, type, parent, labels, description, arguments, agent "
     "FROM tasks WHERE n = 1"),
     "UPDATE events SET payload = '{}' WHERE subject = 't-1'",
     "DELETE FROM events WHERE subject = 't-2'",

@@ -116,5 +116,6 @@ async def test_another_clone_replays_evicted_changes(backlog: Backlog) -> None:
 
     assert await backlog.work() == 0
 
-    assert backlog.landed == backlog.runs == ["t-1", "t-2"]
+    assert backlog.landed == ["t-1", "t-2"]
+    assert backlog.runs == ["t-1", "t-2", "t-1"]  # only to read the answer; t-2 needs no agent
     assert git(host, "branch", "--format=%(refname:short)").split() == [LANDED, "main"]

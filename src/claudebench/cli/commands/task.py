@@ -122,7 +122,7 @@ def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
 @click.option("--message", "-m", default="", help="The commit message with --submit; otherwise a note on the task.")
 @with_client
 def take_over(client: TerminalClient, id_: str, message: str, **actions: bool) -> int:
-    """Stop a task's agent, and continue its conversation yourself in its worktree.
+    """Stop a task's agent, and continue its conversation yourself.
 
     Afterwards you submit the work to the merge queue, or hand the task back. Until then no agent works on it, even if
     you close the terminal. Repeat the command to continue.

@@ -51,7 +51,11 @@ class TrackInstructions(AgentRequest):
     number: Annotated[int, Meta(ge=0, description="An instruction's number, or 0 for none")] = 0
     code: Annotated[
         str,
-        Meta(pattern=r"^[0-9a-f]{0,32}$(?!\n)", description="With `start`: the code that the prompt announces, if any"),
+        Meta(
+            pattern=r"^[0-9a-f]{0,32}$(?!\n)",
+            description="With `start`: the code that the prompt announces, if any",
+            extra={"form": "up to 32 hexadecimal digits"},
+        ),
     ] = ""
 
 
