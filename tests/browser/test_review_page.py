@@ -109,7 +109,8 @@ async def test_a_review_reaches_git(desk: ReviewDesk, backlog: SampleTeam, tmp_p
         await desk.comment("wrong", "Make it right")
         await desk.press("Send 1 comment")
         await desk.press("Send to the agent")
-        await page.get_by_role("link", name="Show it").click()
+        await expect(page.locator("#last-decision")).to_have_text("You sent t-1 back to its agent.")
+        await page.locator(f"#review-{workspace}-t-1").get_by_text("revised", exact=True).click()
         await expect(page.locator(".ln.added, .ln.deleted")).to_have_text(["wrong", "right"])
         await expect(page.locator(".file .remark")).to_contain_text("Make it right")
 
@@ -117,11 +118,12 @@ async def test_a_review_reaches_git(desk: ReviewDesk, backlog: SampleTeam, tmp_p
         await desk.press("Approve")
         await desk.press("Drop t-2")
         await desk.press("Drop t-2")
-        await page.get_by_role("link", name="Next").click()
+        await expect(page.locator("#last-decision")).to_contain_text("You dropped t-2")
         await expect(page.locator(".file-name").last).to_have_text("uv.lock added generated")
         await desk.press("Approve")
         await desk.press("Merge 2 approved into main as listed")
         await expect(page.locator(".lede")).to_have_text("Merged 2 changes into main.")
+        await expect(page.locator("#merge-facts")).to_contain_text("They passed the check.")
         work.release()
 
     assert (work.shop / "a").read_text().endswith("right\n")
@@ -260,6 +262,54 @@ async def test_a_drop_and_a_merge_wait_for_an_executor_and_show_the_result(desk:
     await expect(page.locator(".lede")).to_have_text("Merged 1 change into main.")
 
 
+async def test_an_approval_is_undone_or_withdrawn(desk: ReviewDesk) -> None:
+    """The next page offers Undo, also after an update. The list counts the approvals."""
+    page = desk.page
+    counts = page.locator("#group-landed-title")
+    await desk.open("t-1")
+    await desk.press("Approve")
+    await page.wait_for_url("**id=t-2")
+    await add_landed(desk.client, "Add `clamp`", sample_change())
+    await expect(counts).to_have_text("2 to read · 1 approved")
+    await expect(page.locator(".entry-text code")).to_have_text("clamp")
+    await desk.press("Undo")
+    await page.wait_for_url("**id=t-1")
+    await expect(counts).to_have_text("3 to read · 0 approved")
+
+    await desk.press("Approve")
+    await page.wait_for_url("**id=t-2")
+    await desk.open("t-1")
+    await desk.press("Withdraw approval")
+    await expect(counts).to_have_text("3 to read · 0 approved")
+
+
+async def test_a_draft_follows_a_line_that_a_drop_has_moved(desk: ReviewDesk) -> None:
+    """It stays below its code, with the new number."""
+    await desk.open("t-1")
+    await desk.comment("def is_slug", "Rename it")
+    moved = re.sub(r" \+(?=\d+,)", " +1", SLUG_DIFF, count=1)
+    await record_outcome(desk.client, "t-1", "landed", details=sample_change(diff=moved))
+    await desk.open("t-1")
+
+    await expect(desk.page.locator(".file .remark-place")).to_have_text("src/slug.py:125")
+
+
+async def test_a_task_is_answered_and_retried_on_the_page(desk: ReviewDesk) -> None:
+    """Both return to the queue."""
+    await desk.client.call("task.ask", **await begin_task(desk.client, "Third"), question="Which zone?")
+    await desk.client.call("task.fail", **await begin_task(desk.client, "Fourth"), error="no")
+    await desk.open("t-3")
+    await desk.page.get_by_label("Your answer").fill("UTC")
+    await desk.press("Answer")
+    await expect(desk.page.get_by_label("Your answer")).to_be_hidden()
+    await desk.open("t-4")
+    await desk.press("Retry")
+    await expect(desk.page.get_by_role("button", name="Retry")).to_be_hidden()
+
+    assert "question" not in await desk.client.call("task.get", id="t-3")
+    assert (await desk.client.call("task.get", id="t-4"))["status"] == "pending"
+
+
 async def test_a_stopped_change_is_allowed_on_the_page(desk: ReviewDesk) -> None:
     """The confirmation names the finding."""
     held = await begin_task(desk.client, "Add a test key")
@@ -347,7 +397,7 @@ async def test_nothing_in_a_change_or_a_comment_is_markup_or_hidden(desk: Review
         summary=text,
         agent=text[:100],
     )
-    await add_landed(desk.client, text, change)
+    await add_landed(desk.client, f"`{text}`", change)
     await page.set_viewport_size({"width": 320, "height": 700})
     await desk.open("t-3")
     await expect(page.locator(".ln.added")).to_have_text(f"{MARKUP}\\u202e{'x' * 300}\\u200d\\u3164\\r")
@@ -358,6 +408,8 @@ async def test_nothing_in_a_change_or_a_comment_is_markup_or_hidden(desk: Review
     assert await page.evaluate("document.documentElement.scrollWidth") <= 320
     await desk.press("Send 1 comment")
     await desk.press("Send to the agent")
+    await page.wait_for_url("**id=t-1")
+    await desk.open("t-3")
 
     await expect(page.locator(".file .remark:not(.draft)")).to_contain_text(MARKUP)
     assert (await desk.record("t-3"))["reviewComments"][0]["path"] == text

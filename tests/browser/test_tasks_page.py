@@ -32,7 +32,7 @@ TREMBLE = """() => setInterval(() => {
 DOUBLE_CLICK_AFTER_UPDATE = """() => document.addEventListener("refreshed", () => {
   const options = { bubbles: true, cancelable: true };
   const click = (target, detail) => target.dispatchEvent(new MouseEvent("click", { ...options, detail }));
-  const release = [...document.querySelectorAll("main button")].find((each) => each.textContent === "Release");
+  const release = [...document.querySelectorAll("main button")].find((b) => b.textContent === "Return to queue");
   if (!release) return;
   click(release, 1);
   click(document.querySelector("dialog[open]"), 2);
@@ -188,8 +188,8 @@ async def test_a_task_follows_its_agent(page: Page, shop: RawClient) -> None:
     await page.get_by_role("button", name="Send").click()
     await expect(page.get_by_role("main")).to_contain_text("commented")
     await expect(page.get_by_label("Message to")).to_have_value("")
-    await page.get_by_role("button", name="Release", exact=True).click()
-    await page.get_by_role("dialog").get_by_role("button", name="Release").click()
+    await page.get_by_role("button", name="Return to queue", exact=True).click()
+    await page.get_by_role("dialog").get_by_role("button", name="Return to queue").click()
     await page.get_by_text("State diagram").click()
 
     await expect(page.get_by_role("img", name="Pending. Claimed 1 times, returned 1 times.")).to_be_visible()
@@ -209,15 +209,15 @@ async def task(page: Page, shop: RawClient) -> AsyncIterator[str]:
 
 @asynccontextmanager
 async def update(page: Page, shop: RawClient, task: str) -> AsyncIterator[None]:
-    """Assign the task, and run the block after the page has received its new version, which begins with "Release"."""
+    """Assign the task, and run the block after the page has received its new version, with "Return to queue"."""
 
     async def has_release(response: Response) -> bool:
-        return response.url == page.url and ">Release</button>" in await response.text()
+        return response.url == page.url and ">Return to queue</button>" in await response.text()
 
     async with page.expect_response(has_release):
         await shop.call("task.assign", taskId=task, instanceId="claude-1")
     yield
-    await expect(page.locator("main button", has_text="Release")).to_be_visible()
+    await expect(page.locator("main button", has_text="Return to queue")).to_be_visible()
 
 
 async def test_a_click_reaches_the_button_on_which_it_began(page: Page, shop: RawClient, task: str) -> None:
@@ -253,7 +253,7 @@ async def test_a_button_that_asks_first_can_be_clicked_at_once(page: Page, shop:
     async with update(page, shop, task):
         pass
 
-    await expect(page.get_by_role("dialog")).to_contain_text(f"Take {task} from claude-1?")
+    await expect(page.get_by_role("dialog")).to_contain_text(f"Return {task} to the queue? claude-1")
 
 
 async def test_a_running_command_leaves_its_form_to_the_person(page: Page, shop: RawClient, task: str) -> None:

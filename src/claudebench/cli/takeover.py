@@ -117,6 +117,10 @@ class TerminalTakeover:
     def _work(self, takeover: hold.TaskTakeover, *, shell: bool) -> TakeoverChoice:
         """Open the user's session, and return what they choose afterwards. Without a terminal, only hold the task."""
         output.print_text(f"{self._task_id} is taken over, in {takeover.directory}")
+        earlier_work = self._run(takeover.describe_commits())
+        if earlier_work.file_count:
+            _print_files(earlier_work)
+            output.print_note("These edits are saved in a commit there, so `git status` does not list them.")
         if conflicts := self._run(takeover.worktree.unresolved()):
             output.print_note(f"It has conflict markers in {output.format_cell(list_names(conflicts))}.")
         if not (sys.stdin.isatty() and sys.stdout.isatty()):
@@ -179,7 +183,7 @@ class TerminalTakeover:
             return 1
         if task["metadata"].get("worktree"):
             output.print_note(f"To land any later edits, too: claudebench task takeover {self._task_id} --submit")
-        output.print_note("To merge it: claudebench review")
+        output.print_note("To read and merge it: claudebench review --web")
         if dependents:
             output.print_note(f"{list_names(dependents)} can build on it. If no worker is running: claudebench work")
         if not self._started_in.exists():

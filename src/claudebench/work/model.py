@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
 TAKEN_OVER: Final = "taken over"
+SUBMITTER_PREFIX = "takeover-"  # in the id of the instance that lands the work of a takeover
 """The kind of question that holds a task while its user works on it."""
 CUT_MARK = "@@ The rest of this file's patch is cut off @@"
 """The last line of a patch that is too long to store."""
@@ -106,6 +107,13 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     is_open_to_user: bool = False
     is_from_user: bool = False
 
+    @property
+    def author(self) -> str:
+        """Who has written the work, as review names them."""
+        if not self.is_from_user:
+            return self.agent
+        return f"the user, after {self.agent}" if self.agent else "the user"
+
 
 class Snapshot(NamedTuple):
     """The content of a worktree, as a commit. The task's change is the difference from `base`, a landed commit."""
@@ -178,7 +186,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
-        agent: the name of the program that made it, such as `claude` or `claude:haiku`.
+        agent: the name of the program that made it, such as `claude:haiku`. After a takeover, it names the user too.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
 

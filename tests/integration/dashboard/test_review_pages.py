@@ -81,7 +81,7 @@ async def test_the_page_groups_the_tasks_and_opens_the_first_change(reviewer: Re
 
     assert CARD.findall(html) == [f"t-{n}" for n in range(1, 8)]
     parts = (
-        "2 waiting", "1 warning", "1 asks you", "1 still fails", "1 changed nothing", "1 blocked", "not signed in",
+        "2 to read", "1 warning", "1 asks you", "1 still fails", "1 changed nothing", "1 blocked", "not signed in",
         "fails on main", "Tests are removed", "Added is_slug", "48 passed",
     )  # fmt: skip
     assert sorted(parts, key=text.index) == list(parts)

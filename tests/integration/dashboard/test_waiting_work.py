@@ -77,6 +77,21 @@ async def test_now_shows_the_merge_queue(server: Server) -> None:
         assert "Merge queue" not in await read_page(browser, "/w/queue/")
 
 
+async def test_a_task_for_a_missing_agent_needs_the_user(server: Server) -> None:
+    """Now and the end of a run name it, until a worker has that agent."""
+    lines: list[str] = []
+    async with AsyncClient(server.url, workspace="agents") as client, server.client() as browser:
+        await client.call("system.register", instanceId="worker-1", roles=[], agents=["claude"])
+        await client.call("task.create", text="One", agent="claude:opus")
+        await client.call("task.create", text="Two", agent="codex")
+        await RunEndReporter(client, lines.append).finish(is_stopped=True)
+        assert lines[1:] == ["t-2 needs codex, which no running worker has; type: claudebench work --agent codex"]
+        assert "1 task is waiting for a missing agent" in await read_page(browser, "/w/agents/")
+
+        await client.call("system.register", instanceId="worker-2", roles=[], agents=["codex"])
+        assert "Nothing needs you" in await read_page(browser, "/w/agents/")
+
+
 async def test_a_drained_backlog_causes_one_notice(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """A staying worker reports once for each backlog. Its own end, and a worker that shared the work, add nothing."""
     monkeypatch.setattr("claudebench.work.review.run_end.POLL_S", 0.01)

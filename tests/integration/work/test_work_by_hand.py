@@ -12,6 +12,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
 from tests.integration.work.backlog import HELD_CHECK
+from tests.support.pages import read_page
 from tests.support.terminal import open_terminal
 
 from claudebench.client.async_client import AsyncClient
@@ -52,13 +53,15 @@ async def start_elsewhere(backlog: Backlog) -> None:
     await backlog.client.call("task.update", id="t-1", updates={"metadata": {"worktree": ELSEWHERE}})
 
 
-async def test_the_users_work_lands_without_an_agent(backlog: Backlog) -> None:
+async def test_the_users_work_lands_without_an_agent(backlog: Backlog, shared: Server) -> None:
     """A takeover stops the agent, a failed check returns to the user, and the fix lands with their commit message."""
     worktree = backlog.home / f"shop.worktrees/{backlog.address[-1]}-t-1"
     await backlog.add("touch bad; trap 'touch last; exit' TERM; touch ~/begun; wait_until false", maxAttempts=1)
     async with backlog.working():
         await backlog.wait_for_file("begun")
-        assert str(worktree) in (await run_task(backlog, "takeover", "t-1")).out
+        entry = await run_task(backlog, "takeover", "t-1")
+        assert str(worktree) in entry.out
+        assert "2 changed files" in entry.out
         assert (worktree / "last").exists()
     assert backlog.texts("taken over") == ["Change the shop"]
 
@@ -74,6 +77,13 @@ async def test_the_users_work_lands_without_an_agent(backlog: Backlog) -> None:
     assert git(backlog.shop, "log", "-1", "--format=%s", LANDED) == "Finish the list"
     assert backlog.files == ["last", "list"]
     assert backlog.runs == ["t-1"]
+    assert (await backlog.change("t-1"))["details"]["agent"].startswith("the user")
+    async with shared.client() as browser:
+        page = await read_page(browser, f"/tasks/{backlog.address[-1]}/t-1")
+    for text in ("You took over", "You got the work back", "You submitted the work"):
+        assert text in page
+    assert "takeover-" not in page
+    assert "Works on it" not in page
 
 
 async def test_a_landed_task_is_edited_in_a_shell_and_handed_back(backlog: Backlog) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
@@ -11,13 +11,22 @@ from urllib.parse import urlencode
 
 from claudebench.cli import output
 from claudebench.cli.browser import open_browser
+from claudebench.errors import ClaudeBenchError
 from claudebench.machine.workspace import as_exact
-from claudebench.work.review.executor import executing_decisions
+from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
 from claudebench.work.review.repository import find_change, open_queue, read_reviewed_series
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
     from claudebench.cli.review.steps import TerminalReview
+    from claudebench.work.merge_queue.queue import MergeQueue
+
+RESULTS = {
+    "change.merged": "merged {name} into {target}",
+    "change.merged_locally": "merged {name} into {local}, which is not pushed yet",
+    "change.merge_failed": "{name} was not merged; the page shows why",
+    "change.dropped": "dropped {name}",
+}
 
 
 class PrintedProgress:
@@ -27,8 +36,9 @@ class PrintedProgress:
         if description:
             output.print_text(f"checking {description}")
 
-    def announce(self, event: str, text: str) -> None:  # noqa: ARG002 - the protocol names it
-        output.print_text(text)
+    def announce(self, event: str, text: str) -> None:
+        if event != "merge":  # `_print_results` reports it
+            output.print_text(text)
 
 
 def review_in_browser(review: TerminalReview, name: str | None) -> None:
@@ -46,12 +56,26 @@ async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     page = f"/w/{as_exact(client.workspace)}/review" if client.workspace else "/review"
     if name:
         page += f"?id={find_change(client, series, name).name}"
-    async with executing_decisions(queue, progress.announce):
+    async with executing_decisions(queue, progress.announce) as executor:
         login_url = _request_login_url(client, page)
         output.print_note("Keep this running: it carries out the merges and drops from the page. Ctrl-C stops it.")
         # Some browsers' commands return only when the browser is closed.
         Thread(target=_open_page, args=(login_url, client.url + page), daemon=True).start()
-        await asyncio.Event().wait()
+        while True:
+            with suppress(ClaudeBenchError):  # the server may be restarting
+                await _print_results(queue, after=executor.position)
+            await asyncio.sleep(HEARTBEAT_S)
+
+
+async def _print_results(queue: MergeQueue, after: str) -> None:
+    """Print each merge and drop from the event log, because a running `work` may be the one that carries it out."""
+    async with aclosing(queue.client.events(*RESULTS, after=after)) as events:
+        async for event in events:
+            change = event.payload
+            if change["series"] == queue.records.series:
+                name = change["taskId"] or change["id"]
+                line = RESULTS[event.type].format(name=name, target=queue.refs.target_name, local=queue.project.target)
+                output.print_text(line)
 
 
 def _request_login_url(client: TerminalClient, page: str) -> str:

@@ -492,9 +492,9 @@ class CodeChange(ApiType, kw_only=True):
 
     Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
     warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
-    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude` or
-    `claude:haiku`.     patch_digest: identifies the patches of a landed change's commits, including what `diff` does
-    not show.
+    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude:haiku`. After
+    a takeover, it names the user too.     patch_digest: identifies the patches of a landed change's commits, including
+    what `diff` does not show.
     """
 
     files: list[FileChange] = []
@@ -1274,6 +1274,16 @@ class Metrics(ApiType, kw_only=True):
     fleet: FleetMetrics | None = None
 
 
+class MissingAgentQueue(ApiType, kw_only=True):
+    """One user's ready tasks that name an agent which no running worker has. `id` is the first task."""
+
+    workspace: str
+    member: str
+    agent: str
+    id: str
+    count: int
+
+
 class NeededFile(ApiType, kw_only=True):
     """A file that the session `holder` has, and another one waits for."""
 
@@ -1410,6 +1420,7 @@ class Problems(ApiType, kw_only=True):
     changes: list[SetAsideChange]
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
+    unserved: list[MissingAgentQueue]
 
 
 class Question(ApiType, kw_only=True):

@@ -21,7 +21,7 @@ from claudebench.domains.sessions.model import read_text_start
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.model import TaskQuestion
 from claudebench.domains.tasks.stored_task import read_question
-from claudebench.work.review.waiting import ChangeGroup, ChangeTitle
+from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, MissingAgentQueue
 
 if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
@@ -141,6 +141,7 @@ class Problems(msgspec.Struct, rename="camel"):
     changes: list[SetAsideChange]
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
+    unserved: list[MissingAgentQueue]
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +153,7 @@ class ProblemStore:
     async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
         """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
         reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
-        tasks, circuits, groups, pauses, asking, lost, changes, change_groups, notices = reply
+        tasks, circuits, groups, pauses, asking, lost, changes, change_groups, notices, unserved = reply
         return Problems(
             tasks=[_failed_task(workspace, *task) for task in tasks],
             circuits=[
@@ -171,6 +172,10 @@ class ProblemStore:
             change_groups=[_change_group(workspace, *group) for group in change_groups],
             run_notices=[
                 RunNotice(workspace, member.decode(), at_ms, text.decode()) for member, at_ms, text in notices
+            ],
+            unserved=[
+                MissingAgentQueue(workspace, member.decode(), agent.decode(), f"t-{n}", count)
+                for member, agent, n, count in sorted(unserved)
             ],
         )
 
@@ -231,6 +236,7 @@ async def list_(
         changes=[change for report in reports for change in report.changes],
         change_groups=[group for report in reports for group in report.change_groups],
         run_notices=[notice for report in reports for notice in report.run_notices],
+        unserved=[queue for report in reports for queue in report.unserved],
     )
 
 
@@ -265,6 +271,7 @@ EXAMPLES = {
                     "changes": [],
                     "changeGroups": [],
                     "runNotices": [],
+                    "unserved": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),

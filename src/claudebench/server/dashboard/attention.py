@@ -157,6 +157,8 @@ class Attention:
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")
         for pause in self.problems.pauses:
             yield AttentionItem(pause.workspace, f"pause-{pause.workspace}-{pause.instance_id}", pause.reason)
+        for tasks in self.problems.unserved:  # quiet, because the user may be about to start that worker
+            yield AttentionItem(tasks.workspace, f"unserved-{tasks.workspace}-{tasks.id}", tasks.describe(), "quiet")
         for task in self.problems.tasks:
             yield AttentionItem(task.workspace, f"task-{task.workspace}-{task.id}", f"{task.id} failed: {task.text}")
         for session in (agent.session for agent in self.silent_agents):
@@ -186,6 +188,7 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.pauses = [pause for pause in problems.pauses if member_of(pause.instance_id) == member]
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
+    problems.unserved = [tasks for tasks in problems.unserved if tasks.member == member]
     if not page.identity.may_change(member=""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []

@@ -43,6 +43,7 @@ HEADERS = (
     (b"vary", b"accept"),
 )
 OPTION = re.compile(r"(?<!\S)(--?\w)")
+CODE_SPAN = re.compile(r"(?<!`)(`{1,2})([^`\n]+)\1(?!`)")
 EMPTY_LINES = re.compile(r"\n\s*\n")
 UNSEEN_BUT_HARMLESS = "\n\t\u00a0\u202f\u200c\u200d"  # line breaks, and what French, Persian and emoji need
 _short_names = ContextVar[dict[str, str]]("short_names")  # macros do not receive the values of a page
@@ -123,6 +124,7 @@ def _environment() -> Environment:
     environment.globals |= {"member_of": member_of, "count_noun": count_noun}
     environment.filters |= {"duration": format_duration, "latency": format_latency, "sentence": begin_sentence}
     environment.filters |= {"command": format_command, "repository": lambda name: _short_names.get().get(name, name)}
+    environment.filters |= {"code_spans": format_code_spans}
     return environment
 
 
@@ -146,6 +148,12 @@ def format_command(text: str) -> Markup:
     """
     shown = str(escape(show_controls(EMPTY_LINES.sub("\n", text))))
     return Markup(OPTION.sub(r'<span class="unbroken">\1</span>', shown))  # noqa: S704
+
+
+def format_code_spans(text: str) -> Markup:
+    """Return a text, such as a task's title, as HTML in which the parts between backticks are code."""
+    shown = str(escape(show_controls(text)))
+    return Markup(CODE_SPAN.sub(r"<code>\2</code>", shown))  # noqa: S704 - the text is escaped
 
 
 def since(at_ms: int, now_ms: int) -> Markup:

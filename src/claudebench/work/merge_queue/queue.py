@@ -237,8 +237,7 @@ class MergeQueue:
         """Replace the stored diffs of changes with what git shows. This needs the turn."""
         for change in view.changes.values():
             if change.id in change_ids:
-                stored = await self.records.read_details(change.id) or CodeChange()
-                await self.records.record([await self.describe_landing(change, stored.check, stored.agent)])
+                await self.records.record([await self._describe_again(change)])
 
     async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
         """Move the landing branch to a series that has passed. `new` are its new revisions. This needs the turn.
@@ -258,10 +257,18 @@ class MergeQueue:
                 if change.id in agents
             )
         )
+        dropped_paths: set[str] = set()
+        for removal in series.removals:
+            if removal.state is ChangeState.DROPPED:
+                dropped_paths |= await self._list_paths(removal.change)
         for change in changes:
             outcome = change.outcome(ChangeState.LANDED)
             is_outdated = change.record.commits != outcome.commits or change.record.series != self.records.series
             if is_outdated and change.id not in agents:
+                # The stored diff would still show dropped lines as its context.
+                is_in_review = change.record.state is ChangeState.LANDED
+                if is_in_review and dropped_paths and dropped_paths & await self._list_paths(change):
+                    outcome = await self._describe_again(change)
                 landings.append(outcome)
         if not view.is_linear:
             await self.refs.back_up(view.tips.landed, f"The merge commits of {LANDED} are left out")
@@ -273,6 +280,14 @@ class MergeQueue:
                 raise RevisionsRefused(refused)
             await self.refs.swap(view.tips.published, top)
             await self.records.record(landings, passed=await self.checks.digest(top))
+
+    async def _list_paths(self, change: SeriesChange) -> set[str]:
+        return {path for commit in change.commits for path in await self.git.changed_paths(commit.parent, commit.id)}
+
+    async def _describe_again(self, change: SeriesChange) -> ChangeOutcome:
+        """Return a landing with the diff that git shows now, and the stored check and agent."""
+        stored = await self.records.read_details(change.id) or CodeChange()
+        return await self.describe_landing(change, stored.check, stored.agent)
 
     async def describe_landing(self, change: SeriesChange, check: CheckResult, agent: str) -> ChangeOutcome:
         """Return the outcome that records a change as landed, with its diff from git."""

@@ -67,7 +67,9 @@ def require_program(name: str) -> str:
         return program
     if "/" in name and Path(name).is_file():
         raise SettingsError(f"{name} is not executable; run: chmod +x {name}")
-    hint = "write no quotes around a program with its arguments" if " " in name else "install it, or write its path"
+    hint = "install it, or add its folder to PATH"
+    if " " in name:
+        hint = "write no quotes around a program with its arguments"
     raise SettingsError(f"the program {name!r} was not found; {hint}")
 
 

@@ -72,6 +72,11 @@ class DecisionExecutor:
         self._is_idle = asyncio.Event()
         self._needs_retry = False
 
+    @property
+    def position(self) -> str:
+        """The end of the event log at the last heartbeat."""
+        return self._lease.position
+
     async def renew_lease(self, lease_ms: int = LEASE_MS, timeout_s: float | None = None) -> None:
         """Send a heartbeat. A pass is due after the first one, and when another clone's executor comes or goes."""
         queue = self._queue

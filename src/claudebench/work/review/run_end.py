@@ -12,7 +12,7 @@ import msgspec
 from claudebench.errors import ClaudeBenchError
 from claudebench.identity import member_of
 from claudebench.work.model import TAKEN_OVER
-from claudebench.work.review.waiting import ChangeGroup, RunSummary, count_waiting
+from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -74,25 +74,28 @@ class RunEndReporter:
 
     async def _report(self, *, notifies: bool) -> None:
         worked_s = self._worked_s
-        summary = await self._read_summary()
+        summary, unserved = await self._read_problems()
         if notifies and worked_s is not None:
             idle_ms = round((monotonic() - worked_s) * 1000)
             await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
         self._show(f"the run has ended: {summary.describe()}")
+        for tasks in unserved:
+            self._show(f"{tasks.describe()}; type: {tasks.command}")
         self._has_reported = True
         if self._worked_s == worked_s:
             self._worked_s = None
             self._began_s = monotonic()
 
-    async def _read_summary(self) -> RunSummary:
+    async def _read_problems(self) -> tuple[RunSummary, list[MissingAgentQueue]]:
         problems = await self._client.call("problem.list", limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
 
         def select_own(field: str) -> list[dict[str, Any]]:
             return [problem for problem in problems[field] if self._member in {None, problem.get("member", "")}]
 
         run_ms = (monotonic() - self._began_s) * 1000
-        return RunSummary(
+        summary = RunSummary(
             waiting=count_waiting(msgspec.convert(select_own("changeGroups"), list[ChangeGroup])),
             asking=sum(task["question"]["kind"] != TAKEN_OVER for task in select_own("asking")),
             failed=sum(task["ageMs"] <= run_ms for task in select_own("tasks")),
         )
+        return summary, msgspec.convert(select_own("unserved"), list[MissingAgentQueue])

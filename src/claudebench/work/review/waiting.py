@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from claudebench.agent_choice import split_agent
 from claudebench.errors import count_noun, join_names
 
 if TYPE_CHECKING:
@@ -46,6 +47,26 @@ class ChangeGroup(msgspec.Struct, frozen=True):
     stage: ChangeStage
     count: int
     oldest: list[ChangeTitle]
+
+
+class MissingAgentQueue(msgspec.Struct, frozen=True):
+    """One user's ready tasks that name an agent which no running worker has. `id` is the first task."""
+
+    workspace: str
+    member: str
+    agent: str
+    id: str
+    count: int
+
+    @property
+    def command(self) -> str:
+        """The command that starts a worker for them."""
+        return f"claudebench work --agent {split_agent(self.agent).agent}"
+
+    def describe(self) -> str:
+        """Return a clause that names the first task and the agent."""
+        tasks_need = f"{self.id} needs" if self.count == 1 else f"{self.id} and {self.count - 1} more need"
+        return f"{tasks_need} {self.agent}, which no running worker has"
 
 
 class RunSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -302,7 +302,7 @@ class TaskRounds:
             snapshot=snapshot,
             message=revision.message,
             follow_up_message=revision.follow_up_message,
-            agent=self._state.agent,
+            agent=self._state.author,
             is_repair=bool(self._contested),
             on_stage=self._show_queue_stage,
         )
@@ -364,7 +364,7 @@ class TaskRounds:
         details = await describe_change(self._queue.git, self._queue.project, [snapshot])
         details.check = verdict.check
         details.summary = self._state.summary
-        details.agent = self._state.agent
+        details.agent = self._state.author
         self._job.note(f"{state.replace('_', ' ')}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}")
         self._job.log(verdict.check.output, "check")
         await self._attempt.update_change(state, reason=fit(reason, REASON_BYTES_MAX), details=details)

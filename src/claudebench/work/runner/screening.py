@@ -35,7 +35,7 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
         details.diff = ""
         details.is_diff_cut = True
         details.summary = state.summary
-        details.agent = state.agent
+        details.agent = state.author
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     elif attempt.change.findings:
         await attempt.update_change(ChangeState.WORKING, findings=[])

@@ -87,6 +87,10 @@ class TaskTakeover:
         if evicted or worktree.base != old_base:
             await worktree.update(await _read_tip(self._queue), restore=[commit.id for commit in evicted])
 
+    async def describe_commits(self) -> CodeChange:
+        """Describe the work that is committed in the worktree and has not landed."""
+        return await describe_change(self._queue.git, self._queue.project, [(self.worktree.base, self.worktree.head)])
+
     async def save_work(self) -> CodeChange:
         """Commit the worktree's files, adopt the messages of the user's own commits, and describe the change."""
         snapshot = await self.worktree.snapshot()

@@ -10,6 +10,7 @@ import secrets
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.model import SUBMITTER_PREFIX
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
 from claudebench.work.runner.runner import MergeQueueRunner
@@ -43,7 +44,7 @@ async def land_submitted(
             reporter.end(job, outcome="")
 
     # With a type of its own, no scheduler reserves other tasks for this instance.
-    loop = TaskLoop(client, f"takeover-{secrets.token_hex(4)}", land, types=["claudebench.takeover"])
+    loop = TaskLoop(client, SUBMITTER_PREFIX + secrets.token_hex(4), land, types=["claudebench.takeover"])
 
     def claim() -> dict[str, Any] | None:
         started = user.call("change.submit", id=task["id"], epoch=task["epoch"], instanceId=loop.instance_id)

@@ -81,6 +81,21 @@ async def test_two_executors_merge_a_double_click_once(shop: Shop) -> None:
     assert not await _has_executor(shop)
 
 
+async def test_dropped_lines_leave_the_context_of_later_diffs(shop: Shop) -> None:
+    """The later change keeps its approval and its check."""
+    await shop.land("t-1", edited(l3="unwanted"))
+    await shop.land("t-2", edited(l3="unwanted", l5="z"))
+    await shop.client.call("change.approve", **await _read(shop, "t-2"))
+    before = await shop.client.call("change.get", id="t-2", diff=True)
+    await shop.client.call("change.drop", **await _read(shop, "t-1"))
+    await _execute(shop)
+
+    after = await shop.client.call("change.get", id="t-2", revision=1, diff=True)
+    assert "unwanted" in before["details"]["diff"]
+    assert "unwanted" not in after["details"]["diff"]
+    assert (after["approvedBy"], after["details"]["check"]) == ("owner", before["details"]["check"])
+
+
 async def test_a_forged_diff_is_replaced_and_not_merged(shop: Shop) -> None:
     """The approval of a harmless diff with a harmful patch's digest merges nothing, and the true diff appears."""
     await shop.land("t-1", {"run": "harmful\n"})

@@ -1,10 +1,11 @@
 -- problems: returns what a user has to decide about: failed tasks, open circuits, dead letters and paused workers.
 --
 -- flags  allow-oom
--- uses  circuit task changes change_groups run_notices
--- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges
+-- uses  circuit task changes change_groups run_notices wait_reasons
+-- KEYS  task ls circuits groups letters alive inst asking destroyed asidechanges sigs ready
 -- ARGV  given_ms limit
--- Returns {tasks, circuits, groups, pauses, questions, losses, changes, groups of changes, run notices}.
+-- Returns {tasks, circuits, groups, pauses, questions, losses, changes, groups of changes, run notices, unserved}.
+-- An unserved queue is {member, agent, number of its first task, tasks}.
 -- A change is {id, task id, title, state, member}. A task is {n, text, agent, error, attempts,
 -- max_attempts, ms since it failed, dead, epoch, member}; its text and its error are JSON that is cut off. A circuit is
 -- {name, state, ms until half-open, reason}, a group {name, dead letters}, a pause {instance, reason}, a loss {its age
@@ -14,6 +15,7 @@ local FAILED_MS = 86400000
 local SCANNED_MAX = 200
 local TEXT_BYTES = 1000
 local INSTANCES_MAX = 1000
+local AGENT_QUEUES_MAX = 16
 local tasks = {}
 local circuits = {}
 local groups = {}
@@ -73,4 +75,17 @@ for _, id in ipairs(redis.call('ZREVRANGE', k_asidechanges, 0, limit - 1)) do
   local is_retried = t and not finished(t)
   if not is_retried then changes[#changes + 1] = {c.id, c.task_id, c.title, c.state, c.member or ''} end
 end
-return {tasks, circuits, groups, pauses, questions, losses, changes, group_changes(), recent_run_notices()}
+
+local unserved = {}
+local queues_checked = 0
+for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
+  if queues_checked == AGENT_QUEUES_MAX then break end
+  local first = agent_in(sig) and redis.call('ZRANGE', k_ready(sig), 0, 0)[1]
+  if first then
+    queues_checked = queues_checked + 1
+    if explain_ready(load_task(first)).reason == 'agent' then
+      unserved[#unserved + 1] = {member_in(sig), agent_in(sig), tonumber(first), redis.call('ZCARD', k_ready(sig))}
+    end
+  end
+end
+return {tasks, circuits, groups, pauses, questions, losses, changes, group_changes(), recent_run_notices(), unserved}

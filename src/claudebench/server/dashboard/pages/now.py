@@ -178,6 +178,8 @@ def _describe_failures(attention: Attention, *, is_past: bool) -> Iterator[str]:
         yield f"{count_noun(circuits, 'circuit')} {_to_be(circuits, is_past=is_past)} open"
     if pauses := len(problems.pauses):
         yield f"{count_noun(pauses, 'worker')} {_to_be(pauses, is_past=is_past)} paused"
+    if unserved := sum(queue.count for queue in problems.unserved):
+        yield f"{count_noun(unserved, 'task')} {_to_be(unserved, is_past=is_past)} waiting for a missing agent"
     if tasks := problems.tasks:
         window = "hour" if tasks[-1].age_ms <= HOUR_MS else "day"
         by_workspace = Counter(task.workspace for task in tasks)

@@ -6,6 +6,7 @@ import asyncio
 import json
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import dropwhile
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import msgspec
@@ -25,7 +26,7 @@ from claudebench.server.dashboard.formats import describe_json, describe_value
 from claudebench.server.dashboard.page import PageContent, SavedCallsSection, read_record, read_saved_calls
 from claudebench.server.transports.http import encode_json
 from claudebench.work.change import ChangeRecord, describe_progress
-from claudebench.work.model import CodeChange, TaskFiles
+from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, CodeChange, TaskFiles
 from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ REASONS = {
     "unassigned": "had to give it back",
     "scheduler switched": "lost its reservation, since the scheduler changed",
     "failed": "failed",
+    TAKEN_OVER: "was stopped for a takeover",
 }
 """What the former holder did, by the `reason` of `task.released`."""
 OUTCOMES = {
@@ -67,8 +69,9 @@ OUTCOMES = {
     "task.failed": "Failed",
     "task.cancelled": "Cancelled",
     "task.released": "Released",
+    "task.asked": "Asked the user",
 }
-BOUNDARIES = {*OUTCOMES, "task.reopened"}  # the events that also appear in the conversation
+BOUNDARIES = {*OUTCOMES, "task.reopened"} - {"task.asked"}  # the events that also appear in the conversation
 ICONS = {
     "task.created": ("pending", "quiet"),
     "task.claimed": ("in_progress", ""),
@@ -155,6 +158,7 @@ class HistoryLine(NamedTuple):
     agent: str
     text: str
     detail: str
+    is_in_conversation: bool
 
 
 def read_attempts(events: Sequence[Event]) -> list[Attempt]:
@@ -183,13 +187,35 @@ def read_path(events: Sequence[Event]) -> TaskPath:
     return TaskPath(types.count("task.claimed"), types.count("task.released"), types.count("task.assigned"))
 
 
-def describe_events(events: Sequence[Event]) -> Iterator[HistoryLine]:
-    """Yield a line for each event, newest first."""
+def describe_events(events: Sequence[Event], user: str = "You") -> Iterator[HistoryLine]:
+    """Yield a line for each event, newest first. `user` is what the reader calls the task's user."""
+    submitters = _find_submitters(events)
     for event in reversed(events):
         data = event.data
         agent, text, detail = DESCRIBE.get(event.type, _describe_other)(event, data)
+        is_in_conversation = event.type in BOUNDARIES and data.get("reason") != TAKEN_OVER
+        if _is_takeover(event):
+            text = "got the work back" if data["result"].get("by") in submitters else "took over"
+            agent = user
+            is_in_conversation = True
+        elif agent in submitters:
+            agent = user
+            if event.type == "task.claimed":
+                text = "submitted the work"
+                is_in_conversation = True
         icon = ICONS.get(event.type, ("events", "quiet"))
-        yield HistoryLine(event.id, unix_ms(event.time), icon, agent, text, detail)
+        yield HistoryLine(event.id, unix_ms(event.time), icon, agent, text, detail, is_in_conversation)
+
+
+def _is_takeover(event: Event) -> bool:
+    return event.type == "task.asked" and event.data.get("result", {}).get("kind") == TAKEN_OVER
+
+
+def _find_submitters(events: Sequence[Event]) -> set[str]:
+    """Return the instances through which the user has submitted work after a takeover."""
+    since_takeover = dropwhile(lambda event: not _is_takeover(event), events)
+    holders = (event.data["assignedTo"] for event in since_takeover if event.type == "task.claimed")
+    return {holder for holder in holders if SUBMITTER_PREFIX in holder}
 
 
 def _actor(event: Event) -> str:
@@ -206,7 +232,8 @@ def _describe_end(event: Event, data: dict[str, Any]) -> tuple[str, str, str]:
     if event.type == "task.completed":
         return agent, "completed the task", describe_value(data["result"]) if data.get("result") else ""
     reason = REASONS.get(data.get("reason", ""), "failed" if error else "gave it back")
-    return agent, reason + ("; the task is free again" if event.type == "task.released" else ""), error
+    is_free = event.type == "task.released" and data.get("reason") != TAKEN_OVER
+    return agent, reason + ("; the task is free again" if is_free else ""), error
 
 
 def _describe_dependency(_: Event, data: dict[str, Any]) -> tuple[str, str, str]:
@@ -275,7 +302,11 @@ async def read_task(page: PageRequest) -> PageContent:
     program = _read_metadata(task).agent or (item.change.agent if item.change else "")
     agent, _, chosen_model = (session.session.agent if session else program).partition(":")
     used_models = [row.group["model"] for row in usage.rows if row.requests and row.group["model"]]
+    user = "You" if (task.member or "") == page.identity.member else task.member or "The owner"
+    history = list(describe_events(events, user))
     values = {
+        "user": user,
+        "submitters": _find_submitters(events),
         "agent": agent,
         "model": ", ".join(used_models) or chosen_model,
         "usage": usage.total,
@@ -290,11 +321,11 @@ async def read_task(page: PageRequest) -> PageContent:
         "attempts": attempts,
         "first_attempt": len(all_attempts) - len(attempts) + 1,
         "spans": _read_spans(page, attempts, holder),
-        "history": list(describe_events(events[-EVENTS_SHOWN:])),
+        "history": history[:EVENTS_SHOWN],
         "is_complete": bool(events) and events[-EVENTS_SHOWN:][0].type == "task.created",
         "files": _collect_files(task, item.change, saved, _find_files(page, attempts, sessions)),
         "saved": saved,
-        "conversation": await _read_conversation(page, workspace, task, events),
+        "conversation": await _read_conversation(page, workspace, task, history),
         "result": describe_json(task.result) if task.result else "",
     }
     if attempts:
@@ -344,14 +375,14 @@ async def _read_change(page: PageRequest, workspace: str, id_: str) -> ChangeRec
 
 
 async def _read_conversation(
-    page: PageRequest, workspace: str, task: Task, events: Sequence[Event]
+    page: PageRequest, workspace: str, task: Task, history: Sequence[HistoryLine]
 ) -> Conversation | None:
     """Return the task's conversation, or None if the SQL record has not replied in time."""
     try:
         parts = await _read_output(page, workspace, task) if task.epoch else []
     except ClaudeBenchError:
         return None
-    boundaries = describe_events([event for event in events if event.type in BOUNDARIES])
+    boundaries = [line for line in history if line.is_in_conversation]
     notes = [
         ConversationEntry(f"note-{line.id}", line.at_ms, "note", f"{line.agent} {line.text}") for line in boundaries
     ]

@@ -60,7 +60,6 @@ function createDraftBox(draft, line) {
     const isSubmit = event.key === "Enter" && (event.ctrlKey || event.metaKey);
     if (!event.isComposing && (isSubmit || event.key === "Escape")) finish();
   });
-  box.querySelector("[data-finish]").addEventListener("click", finish);
   box.querySelector("[data-delete]").addEventListener("click", () => {
     field.value = "";
     saveDraft({ ...draft, text: "" });
@@ -77,14 +76,20 @@ function saveDraft(draft) {
   });
 }
 
-// Returns the line that a comment is about, if the diff has it. In another revision, the line may have moved.
+// Returns the line that a comment is about, if the diff has it. A revision or a drop may have moved the line.
 function findLine(comment) {
   const files = [...diff.querySelectorAll(".file")].filter((file) => pathOf(file) === comment.path);
   const lines = files.flatMap((file) => [...file.querySelectorAll(".ln:not(.twin)")]);
   const sameCode = lines.filter((line) => codeOf(line) === comment.code);
   const exact = sameCode.find((line) => Number(line.dataset[comment.side]) === comment.line);
-  if (exact || comment.revision >= change.revision) return exact;
+  const mayBeLeftOut = comment.revision === change.revision && diff.querySelector("[data-interdiff]");
+  if (exact || mayBeLeftOut || comment.revision > change.revision) return exact;
   return sameCode.length === 1 ? sameCode[0] : undefined;
+}
+
+function hasMoved(draft, line) {
+  const number = Number(line?.dataset[draft.side]);
+  return number > 0 && (draft.revision < change.revision || number !== draft.line);
 }
 
 // Shows the drafts and the sent comments below their lines. Drafts whose lines are not shown come before the files.
@@ -94,7 +99,7 @@ export function showComments() {
   for (const box of diff.querySelectorAll(".remark")) box.remove();
   for (const draft of readNotes(change.key).drafts) {
     const line = findLine(draft);
-    if (draft.revision < change.revision && line?.dataset[draft.side]) {
+    if (hasMoved(draft, line)) {
       // The agent needs the line's number in the revision that it will correct.
       draft.line = Number(line.dataset[draft.side]);
       draft.revision = change.revision;

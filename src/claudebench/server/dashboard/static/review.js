@@ -9,15 +9,22 @@ import { countDrafts, editNotes, forgetOldNotes, readNotes } from "./review-stor
 import { setText } from "./times.js";
 
 const REACTION_MS = 500;
+const CONFIRMATIONS = {
+  "change.approve": (name) => `You approved ${name}.`,
+  "change.reject": (name) => `You sent ${name} back to its agent.`,
+  // The other diffs lose its lines only after the next check.
+  "change.drop": (name) => `You dropped ${name}. Its lines are left out of merges, even if a diff still has them as context.`,
+};
 const dialog = document.getElementById("rejection");
 const form = dialog.querySelector("form");
 const countNoun = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
-const approvedBefore = sessionStorage.getItem("approved"); // the name of the change whose approval has opened this page
+// The decision that has opened this page: its `command`, its `change`, and the `url` of that change.
+const lastDecision = JSON.parse(sessionStorage.getItem("lastDecision"));
 
 let hasSeenDiff = false;
 let isDeciding = false;
 // Another site can open this page between the clicks of a double-click, so a click needs an earlier sign of the user.
-let isAttended = Boolean(approvedBefore);
+let isAttended = Boolean(lastDecision);
 let listedDrafts = []; // the drafts that the dialog shows
 
 const mayApprove = () => hasSeenDiff && !isDeciding && Boolean(document.getElementById("diff-view"));
@@ -58,9 +65,40 @@ async function approve(button) {
   const unsent = count ? `You have ${countNoun(count, "unsent comment")}, which the agent will not get.` : "";
   const doubts = [unsent, document.getElementById("diff-cut")?.textContent].filter(Boolean);
   if (doubts.length && !(await isConfirmed(doubts.join(" "), "Approve anyway"))) return;
-  if (!(await decide("change.approve", {}, button))) return;
-  sessionStorage.setItem("approved", change.name);
-  location.assign(button.dataset.next);
+  if (await decide("change.approve", {}, button)) advance("change.approve");
+}
+
+// Opens the next change, whose page confirms the decision.
+function advance(command) {
+  sessionStorage.setItem("lastDecision", JSON.stringify({ command, change, url: location.href }));
+  location.assign(document.getElementById("open-change").dataset.next);
+}
+
+// Opens the next change, unless this page reports that nothing is running to act on the decision.
+async function advanceUnlessStalled(command) {
+  refresh(); // its promise also resolves if a later request replaces it, so only the event shows a current page
+  await new Promise((resolve) => document.addEventListener("refreshed", resolve, { once: true }));
+  if (!document.querySelector("[data-stalled]")) return advance(command);
+  showComments();
+  scrollTo(0, 0);
+  document.getElementById("next-change")?.focus();
+}
+
+function showLastDecision() {
+  const notice = document.getElementById("last-decision");
+  notice.hidden = false;
+  notice.querySelector("span").textContent = CONFIRMATIONS[lastDecision.command](lastDecision.change.name);
+  if (lastDecision.command !== "change.approve") notice.querySelector("button").remove();
+}
+
+async function undoApproval(button) {
+  const { workspace, id, digest } = lastDecision.change;
+  try {
+    await call("change.approve", workspace, { id, digest, approved: false });
+    location.assign(lastDecision.url);
+  } catch (error) {
+    showError(error.message, button, button.getBoundingClientRect());
+  }
 }
 
 function openRejection() {
@@ -82,10 +120,7 @@ async function reject() {
     notes.reason = "";
   });
   dialog.close();
-  await refresh();
-  showComments();
-  scrollTo(0, 0); // the top of the page states who will revise the change
-  document.getElementById("next-change")?.focus();
+  await advanceUnlessStalled("change.reject");
 }
 
 function toggleList() {
@@ -110,6 +145,7 @@ addEventListener("click", (event) => {
   const isDeliberate = event.detail === 0 || (event.detail === 1 && isAttended); // 0: a key has pressed it
   if (button?.id === "approve" && isDeliberate && mayApprove()) approve(button);
   if (button?.id === "request-changes") openRejection();
+  if (button?.id === "undo-approval") undoApproval(button);
   if (button?.id === "toggle-list") toggleList();
 });
 addEventListener("pointermove", () => (isAttended = true));
@@ -119,6 +155,7 @@ addEventListener("keydown", (event) => {
 });
 addEventListener("called", ({ target }) => {
   if (target.dataset.mergeUrl) location.assign(target.dataset.mergeUrl);
+  else if (target.dataset.call === "change.drop") advanceUnlessStalled("change.drop");
   else scrollTo(0, 0);
 });
 addEventListener("diffshown", () => {
@@ -142,6 +179,6 @@ document.addEventListener("refreshed", showLocalState);
 
 forgetOldNotes();
 showLocalState();
-sessionStorage.removeItem("approved");
-if (approvedBefore) setText(document.getElementById("toast"), `Approved ${approvedBefore}`);
+sessionStorage.removeItem("lastDecision");
+if (lastDecision) showLastDecision();
 restoreList();

@@ -199,6 +199,11 @@ async def _read_merge(page: PageRequest) -> ApprovedChanges | None:
     records = (await page.read("change.list", workspace, ids=ids)).changes
     if not records:
         return None
+    # A reply with details can be cut short, so it cannot replace the first one.
+    detailed = (await page.read("change.list", workspace, ids=ids, details=True)).changes
+    details = {record.id: record.details for record in detailed}
+    for record in records:
+        record.details = details.get(record.id)
     series = await _read_series(page, workspace, records[0].series)
     entries = [make_entry(page, workspace, None, record) for record in records]
     return ApprovedChanges(workspace, series, entries, review_url(page, workspace, merge=" ".join(ids)))
