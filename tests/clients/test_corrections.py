@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
+import signal
+import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.clients.agents import AGENTS, shell, tool
 from tests.clients.scripted_apis import ScriptedApi
-from tests.integration.repositories import scratch_repository
+from tests.integration.repositories import git, scratch_repository
 
 from claudebench.machine.workspace import find_workspace
+from claudebench.testing import eventually
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
@@ -69,3 +74,41 @@ async def test_corrections_and_line_comments_reach_the_model(agent: str, user: U
     assert revision.count("Nearly right") == revision.count("Read it from the settings") == 1
     assert '"tax.js", line 1 after your change\n  Code: "rate=19"' in revising.prompts
     assert [comment["delivered"] for comment in task["comments"] if "delivered" in comment] == [True] * 6
+
+
+async def test_a_review_in_the_browser_needs_no_worker(user: User, server: Server) -> None:
+    """`review --web` revises waiting and new rejections with the same model, starts no other task, and stops."""
+    agent = "claude-code"
+    scratch_repository(user.repository)
+    is_revising_again = user.home.parent / "revising"
+    first_run = (shell(agent, "echo rate=19 > tax.js"), "Add the tax")
+    revision = (shell(agent, "echo rate=setting > tax.js"), "Add the tax")
+    endless_revision = [shell(agent, f"touch {is_revising_again}; tail -f tax.js")]
+
+    async def is_completed() -> bool:
+        return bool((await client.call("task.get", id="t-1"))["status"] == "completed")
+
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
+        with ScriptedApi([*first_run, *revision, *endless_revision]) as api:
+            environment = user.preset_environment(agent, api)
+            await client.call("task.create", text="Add the tax")
+            await user.claudebench("work", "--agent", "claude:haiku", "--check", "", "--until-empty", **environment)
+            await client.call("task.create", text="Add the receipt", priority=100)
+            await client.call("change.reject", id="t-1", comments=[LINE_COMMENT])
+            command = (sys.executable, "-m", "claudebench", "review", "--web")
+            review = await asyncio.create_subprocess_exec(*command, cwd=user.repository, env=environment)
+            try:
+                await eventually(is_completed)
+                await client.call("change.reject", id="t-1", reason="Use cents")
+                await eventually(is_revising_again.exists)
+            finally:
+                review.send_signal(signal.SIGINT)
+                exit_code = await review.wait()
+        revised = await client.call("task.get", id="t-1")
+        other = await client.call("task.get", id="t-2")
+
+    assert exit_code == 0
+    assert git(user.repository, "show", f"{LANDED}:tax.js") == "rate=setting"
+    assert "haiku" in api.request["model"]
+    assert (revised["status"], revised["attempts"]) == ("pending", 0)
+    assert (other["status"], other["epoch"]) == ("pending", 0)

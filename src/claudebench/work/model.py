@@ -70,6 +70,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
 
     Args:
         agent: the name of the program that ran last, with its model if one was chosen.
+        has_preset: whether that program is an agent's preset, and not a command of the user.
         conversation: the id with which that program's conversation can be resumed.
         summary: what the agent last wrote about its work.
         message: the commit message that the agent has written; '' if it has written none.
@@ -90,6 +91,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
 
     phase: RoundPhase = RoundPhase.WRITE
     agent: str = ""
+    has_preset: bool = False
     conversation: str = ""
     summary: str = ""
     message: str = ""

@@ -131,6 +131,30 @@ class WorkerReporter(StatusReporter, Protocol):
         """
 
 
+class RunningAttempts:
+    """The asyncio tasks of a worker's attempts.
+
+    When a worker is cancelled, they are still closing their worktrees. They must not be left to `asyncio.run`: it also
+    cancels the internal task that starts a subprocess, and then waits for ever.
+    """
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def add_current(self) -> None:
+        """Track the calling task until it ends."""
+        task = asyncio.current_task()
+        assert task
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def cancel(self) -> None:
+        """Cancel the attempts, and wait until they have ended."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
 async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> bool:
     """Run tasks until a signal stops the worker or, with `until_empty`, until nothing more can run.
 
@@ -171,6 +195,29 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         # The run has succeeded unless a task has failed since it began.
         last_failure = await _find_last_failure(client)
         return last_failure is None or last_failure == failure_before_run
+
+
+async def run_one_task(
+    client: AsyncClient, worktrees: Worktrees, plan: WorkerPlan, task_id: str, reporter: WorkerReporter
+) -> None:
+    """Take one task through the merge queue, if it can be claimed. Cancelling this releases the task."""
+    programs = _create_program_runner(client, plan, reporter)
+    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
+    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
+    attempts = RunningAttempts()
+
+    async def run_attempt(job: Job) -> dict[str, Any]:
+        attempts.add_current()
+        return await _run_and_report(client, runner.run, reporter, job, is_revision=await runner.is_revision(job))
+
+    loop = _create_loop(programs, plan, run_attempt, tasks_max=1)
+    loop.only_task = task_id
+    try:
+        with hold_project_folder(queue.refs.state_dir, queue.project.directory), reporter.show():
+            async with runner.lander.running(), programs.pool.control(loop), follow_workspace(loop, client, reporter):
+                await loop.run(until_empty=True)
+    finally:
+        await attempts.cancel()
 
 
 def _create_program_runner(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> ProgramRunner:
@@ -244,16 +291,13 @@ async def _start_merge_queue(
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
     repair = TargetRepair(runner)
     run_end = RunEndReporter(client, reporter.summarise)
-    attempts: set[asyncio.Task[Any]] = set()
+    attempts = RunningAttempts()
 
     async def run_attempt(job: Job) -> dict[str, Any]:
-        attempt = asyncio.current_task()
-        assert attempt
-        attempts.add(attempt)
+        attempts.add_current()
         try:
             return await _run_and_report(client, repair.run, reporter, job, is_revision=await runner.is_revision(job))
         finally:
-            attempts.remove(attempt)
             run_end.record_attempt(job)
 
     loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max)
@@ -273,11 +317,7 @@ async def _start_merge_queue(
                 yield loop
             await run_end.finish(is_stopped=loop.is_stopping)
     finally:
-        # After a second stop signal, attempts are still closing their worktrees. They must not be left to
-        # `asyncio.run`: it also cancels the internal task that starts a subprocess, and then waits for ever.
-        for attempt in attempts:
-            attempt.cancel()
-        await asyncio.gather(*attempts, return_exceptions=True)
+        await attempts.cancel()
 
 
 async def _run_first_check(

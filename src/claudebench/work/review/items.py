@@ -57,6 +57,8 @@ GROUPS = {
     "session": GroupTitle("from a session", "from sessions"),
 }
 """The groups into which review sorts tasks, in display order."""
+NO_WORKER_REASONS = frozenset({"no_worker", "type", "agent", "session"})
+"""The reasons of `task.why` for a task that only lacks a suitable worker."""
 REJECT = 'review reject {id} "REASON"'
 DROP = "review drop {id}"
 RETRY = "task retry {id}"

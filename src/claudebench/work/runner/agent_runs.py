@@ -183,6 +183,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
 
     await attempt.programs.save_agent(job, program)
     state.agent = program.name
+    state.has_preset = program.choice is not None
     state.conversation = conversation
     worktree.save_state()
     stage = TaskStage.REPAIRING if state.phase is RoundPhase.REPAIR else TaskStage.WORKING

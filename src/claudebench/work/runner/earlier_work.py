@@ -19,6 +19,7 @@ def inherit_conversation(queue: MergeQueue, worktree: Worktree, change: ChangeRe
     last_state = queue.conversations.get(change.id)
     if last_state and not state.agent and not state.takeover_start:
         state.agent = last_state.agent
+        state.has_preset = last_state.has_preset
         state.conversation = last_state.conversation
         state.instructions_read = last_state.instructions_read
         state.folder = last_state.folder

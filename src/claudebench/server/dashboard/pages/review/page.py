@@ -6,6 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.agent_choice import AGENT_ALIASES, split_agent
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.review.diff_view import read_diff
 from claudebench.server.dashboard.pages.review.entries import (
@@ -18,7 +19,7 @@ from claudebench.server.dashboard.pages.review.entries import (
     review_url,
 )
 from claudebench.work.change import LINE_COMMENT_CODE_MAX, LINE_COMMENT_TEXT_MAX, ONLY_LINE_COMMENTS, SeriesRecord
-from claudebench.work.review.items import count_groups
+from claudebench.work.review.items import NO_WORKER_REASONS, count_groups
 
 if TYPE_CHECKING:
     from claudebench.domains.tasks.explanation import TaskExplanation
@@ -73,6 +74,15 @@ class OpenChange:
     def is_outdated(self) -> bool:
         """Whether the change has other content than when the page was opened."""
         return self.revision != self.entry.revision or self.entry.record.digest not in {self.digest, ""}
+
+    @property
+    def is_revision_expected(self) -> bool:
+        """Whether `review --web` is probably about to start the agent of a rejected change, as no worker will."""
+        change = self.entry.item.change
+        if not change or not self.why or not self.entry.record.awaits_revision:
+            return False
+        has_agent = split_agent(change.agent).agent in AGENT_ALIASES
+        return has_agent and self.series.has_executor and self.why.reason in NO_WORKER_REASONS
 
 
 async def read_review(page: PageRequest) -> PageContent:
