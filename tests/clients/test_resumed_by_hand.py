@@ -55,6 +55,8 @@ async def prompt_and_exit(agent: str, terminal: Terminal, api: ScriptedApi) -> N
     if agent in PERMISSION_QUESTIONS:
         await terminal.has_shown(PERMISSION_QUESTIONS[agent])
         terminal.type("\r")
+    if agent == "claude-code":  # a dialog that has just opened can ignore the key
+        await eventually(press_enter_again)
     await eventually(lambda: not api.steps)
     await terminal.has_shown(TURN_ENDS.get(agent, "Finished"))
     await send_line(terminal, "/exit")
