@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
-from time import monotonic
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -33,24 +32,26 @@ PATH_BYTES_MAX = 200
 @asynccontextmanager
 async def reporting_changed_files(attempt: CodingAttempt, worktree: Worktree) -> AsyncIterator[None]:
     """Keep the task's list of changed files up to date during the block. A very short block reports nothing."""
-    began_s = monotonic()
+    now_s = asyncio.get_running_loop().time
+    began_s = now_s()
     polling = asyncio.create_task(_poll(attempt, worktree))
     try:
         yield
     finally:
         polling.cancel()
         await asyncio.wait([polling])
-    if monotonic() - began_s > POLL_S:  # the page shows this list until the check has ended
+    if now_s() - began_s > POLL_S:  # the page shows this list until the check has ended
         await _report(attempt, worktree)
 
 
 async def _poll(attempt: CodingAttempt, worktree: Worktree) -> None:
+    now_s = asyncio.get_running_loop().time
     took_s = 0.0
     while True:
         await asyncio.sleep(max(POLL_S, took_s * PAUSE_FACTOR))
-        began_s = monotonic()
+        began_s = now_s()
         await _report(attempt, worktree)
-        took_s = monotonic() - began_s
+        took_s = now_s() - began_s
 
 
 async def _report(attempt: CodingAttempt, worktree: Worktree) -> None:
