@@ -107,7 +107,7 @@ async def test_a_review_reaches_git(desk: ReviewDesk, backlog: SampleTeam, tmp_p
             await work.wait_for_state(task_id, "landed")
         await page.goto(f"/review?id=t-1&workspace={workspace}")
         await desk.comment("wrong", "Make it right")
-        await desk.press("Send 1 comment")
+        await desk.press("Send 1 comment…")
         await desk.press("Send to the agent")
         await expect(page.locator("#last-decision")).to_have_text("You sent t-1 back to its agent.")
         await page.locator(f"#review-{workspace}-t-1").get_by_text("revised", exact=True).click()
@@ -381,7 +381,7 @@ async def test_the_diff_the_drafts_and_the_dialog_are_accessible(desk: ReviewDes
     await page.set_viewport_size({"width": 320, "height": 700})
     await expect(page.locator(".pair")).to_have_count(0)
     await check()
-    await desk.press("Send 1 comment")
+    await desk.press("Send 1 comment…")
     await check()
 
 
@@ -406,7 +406,7 @@ async def test_nothing_in_a_change_or_a_comment_is_markup_or_hidden(desk: Review
     await expect(page.locator(".file textarea")).to_have_value(text)
     assert await page.evaluate(FOUND) == 0
     assert await page.evaluate("document.documentElement.scrollWidth") <= 320
-    await desk.press("Send 1 comment")
+    await desk.press("Send 1 comment…")
     await desk.press("Send to the agent")
     await page.wait_for_url("**id=t-1")
     await desk.open("t-3")

@@ -144,6 +144,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         timed_out: whether it was stopped at its time limit.
         flaky_output: if it passed only at the second try, the end of what the first try printed.
         batch: the tasks that were checked together, if there were several. Only their combined result was checked.
+        hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
     """
 
     state: Literal["passed", "failed", "unchecked"]
@@ -153,6 +154,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     timed_out: bool = False
     flaky_output: str = ""
     batch: list[str] = []
+    hooks: list[str] = []
 
     @property
     def has_failed(self) -> bool:

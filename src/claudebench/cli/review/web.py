@@ -33,7 +33,7 @@ RESULTS = {
     "change.merged": "merged {name} into {target}",
     "change.merged_locally": "merged {name} into {local}, which is not pushed yet",
     "change.merge_failed": "{name} was not merged; the page shows why",
-    "change.dropped": "dropped {name}",
+    "change.dropped": "{name} is dropped",
 }
 
 
@@ -45,7 +45,7 @@ class PrintedProgress:
             output.print_text(f"checking {description}")
 
     def announce(self, event: str, text: str) -> None:
-        if event != "merge":  # `_follow_events` reports it
+        if event not in {"merge", "drop"}:  # `_follow_events` reports them
             output.print_text(text)
 
 

@@ -452,7 +452,8 @@ class CheckResult(ApiType, kw_only=True):
 
     Args:     output: the end of what it printed.     timed_out: whether it was stopped at its time limit.
     flaky_output: if it passed only at the second try, the end of what the first try printed.     batch: the tasks that
-    were checked together, if there were several. Only their combined result was checked.
+    were checked together, if there were several. Only their combined result was checked.     hooks: the commit hooks
+    that had accepted the change before, such as `commit-msg hook (husky)`.
     """
 
     state: str
@@ -462,6 +463,7 @@ class CheckResult(ApiType, kw_only=True):
     timed_out: bool = False
     flaky_output: str = ""
     batch: list[str] = []
+    hooks: list[str] = []
 
 
 class CircuitInfo(ApiType, kw_only=True):

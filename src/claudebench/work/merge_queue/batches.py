@@ -87,6 +87,7 @@ class RevisionSubmission:
     message: str
     follow_up_message: str = ""
     agent: str = ""
+    hooks: tuple[str, ...] = ()
     is_repair: bool = False
     on_stage: Callable[[TaskStage], Awaitable[None]]
 
@@ -385,7 +386,7 @@ class BatchLander:
             claim = RevisionClaim(
                 id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch
             )
-            revisions.append(NewRevision(claim, entry.submission.agent))
+            revisions.append(NewRevision(claim, entry.submission.agent, entry.submission.hooks))
         await self._queue.publish(view, series, revisions)
         for entry in self._batch:
             entry.has_landed = True

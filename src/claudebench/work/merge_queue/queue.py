@@ -17,6 +17,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from msgspec.structs import replace
+
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ChangeOutcome, ChangeState
 from claudebench.work.commit_message import CommitStyle, read_summary
@@ -64,10 +66,11 @@ class QueueReporter(Protocol):
 
 
 class NewRevision(NamedTuple):
-    """A revision that a rebuild adds to the series, and the name of the agent that wrote it."""
+    """A revision that a rebuild adds to the series, the agent that wrote it, and the hooks that accepted it."""
 
     claim: RevisionClaim
     agent: str
+    hooks: tuple[str, ...] = ()
 
 
 class RevisionsRefused(Exception):
@@ -248,13 +251,13 @@ class MergeQueue:
             Stale: someone else has moved the branch or begun a rebuild.
         """
         self.on_pass(series.check)
-        agents = {claim["id"]: agent for claim, agent in new}
+        new_by_id = {revision.claim["id"]: revision for revision in new}
         changes = view.group(series.commits).values()
         landings = await asyncio.gather(
             *(
-                self.describe_landing(change, series.check, agents[change.id])
+                self._describe_new(change, series.check, new_by_id[change.id])
                 for change in changes
-                if change.id in agents
+                if change.id in new_by_id
             )
         )
         dropped_paths: set[str] = set()
@@ -264,7 +267,7 @@ class MergeQueue:
         for change in changes:
             outcome = change.outcome(ChangeState.LANDED)
             is_outdated = change.record.commits != outcome.commits or change.record.series != self.records.series
-            if is_outdated and change.id not in agents:
+            if is_outdated and change.id not in new_by_id:
                 # The stored diff would still show dropped lines as its context.
                 is_in_review = change.record.state is ChangeState.LANDED
                 if is_in_review and dropped_paths and dropped_paths & await self._list_paths(change):
@@ -276,13 +279,16 @@ class MergeQueue:
 
         top = top_of(view.tips.target, series.commits)
         async with self._publishing:
-            if refused := await self.records.confirm([claim for claim, _ in new], base=view.tips.target):
+            if refused := await self.records.confirm([revision.claim for revision in new], base=view.tips.target):
                 raise RevisionsRefused(refused)
             await self.refs.swap(view.tips.published, top)
             await self.records.record(landings, passed=await self.checks.digest(top))
 
     async def _list_paths(self, change: SeriesChange) -> set[str]:
         return {path for commit in change.commits for path in await self.git.changed_paths(commit.parent, commit.id)}
+
+    async def _describe_new(self, change: SeriesChange, check: CheckResult, revision: NewRevision) -> ChangeOutcome:
+        return await self.describe_landing(change, replace(check, hooks=list(revision.hooks)), revision.agent)
 
     async def _describe_again(self, change: SeriesChange) -> ChangeOutcome:
         """Return a landing with the diff that git shows now, and the stored check and agent."""

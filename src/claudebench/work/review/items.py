@@ -152,10 +152,10 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
 
     @property
     def check_notes(self) -> list[str]:
-        """The facts that weaken a passed check."""
+        """The facts that strengthen or weaken a passed check."""
         if not self.change or self.change.check.state != "passed":
             return []
-        notes = []
+        notes = [f"the {hook} passed too" for hook in self.change.check.hooks]
         if batch := self.change.check.batch:
             notes.append(f"landed in a batch of {len(batch)}, checked as a whole")
         if self.change.check.flaky_output:

@@ -67,6 +67,7 @@ class TaskRounds:
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
         self._is_at_tip = worktree.is_new
         self._is_conflict_reported = False
+        self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
 
     async def run(self) -> None:
         """Return when the change has landed, or when the agent has only split its task.
@@ -238,6 +239,7 @@ class TaskRounds:
         attempt = self._attempt
         snapshot = revision.snapshot
         hooks = await self._find_hooks(snapshot)
+        self._hook_titles = tuple(hook.title for hook in hooks)
         if not hooks or snapshot.commit == snapshot.base:
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
@@ -303,6 +305,7 @@ class TaskRounds:
             message=revision.message,
             follow_up_message=revision.follow_up_message,
             agent=self._state.author,
+            hooks=self._hook_titles,
             is_repair=bool(self._contested),
             on_stage=self._show_queue_stage,
         )

@@ -41,7 +41,7 @@ function showLocalState() {
   approveButton?.classList.toggle("primary", !count);
   const rejectButton = document.getElementById("request-changes");
   rejectButton?.classList.toggle("primary", count > 0);
-  if (rejectButton) setText(rejectButton, count ? `Send ${countNoun(count, "comment")}` : "Request changes");
+  if (rejectButton) setText(rejectButton, count ? `Send ${countNoun(count, "comment")}…` : "Request changes");
 }
 
 // Sends a decision on the revision that this page shows. Returns whether the server has accepted it.

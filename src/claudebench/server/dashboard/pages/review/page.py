@@ -18,7 +18,13 @@ from claudebench.server.dashboard.pages.review.entries import (
     requested_workspace,
     review_url,
 )
-from claudebench.work.change import LINE_COMMENT_CODE_MAX, LINE_COMMENT_TEXT_MAX, ONLY_LINE_COMMENTS, SeriesRecord
+from claudebench.work.change import (
+    LINE_COMMENT_CODE_MAX,
+    LINE_COMMENT_TEXT_MAX,
+    ONLY_LINE_COMMENTS,
+    SeriesRecord,
+    saved_branch_name,
+)
 from claudebench.work.review.items import NO_WORKER_REASONS, count_groups
 
 if TYPE_CHECKING:
@@ -74,6 +80,12 @@ class OpenChange:
     def is_outdated(self) -> bool:
         """Whether the change has other content than when the page was opened."""
         return self.revision != self.entry.revision or self.entry.record.digest not in {self.digest, ""}
+
+    @property
+    def drop_branch(self) -> str:
+        """The branch that keeps the change after a drop; '' if it has not landed."""
+        record = self.entry.record
+        return saved_branch_name(record.task_id, record.id, record.landed_revision) if record.landed_revision else ""
 
     @property
     def is_revision_expected(self) -> bool:
