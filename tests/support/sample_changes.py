@@ -37,7 +37,7 @@ diff --git a/tests/test_slug.py b/tests/test_slug.py
 index 3333333..4444444 100644
 --- a/tests/test_slug.py
 +++ b/tests/test_slug.py
-@@ -8,3 +8,4 @@
+@@ -8,2 +8,3 @@
 -def test_empty_text():
 -    assert slugify("") == ""
 +def test_is_slug():

@@ -262,6 +262,7 @@ async def test_nothing_is_skipped_silently(backlog: Backlog) -> None:
     await backlog.work("--setup", setup, check="touch report.xml")
     assert backlog.read("a") == "fixed"
     assert "report.xml" in backlog.texts("left out")[0]
+    assert (await backlog.change("t-1"))["details"]["check"]["hooks"] == ["pre-commit hook (husky)"]
 
 
 async def test_refusals_go_to_the_agent_and_a_broken_hook_pauses(backlog: Backlog) -> None:
