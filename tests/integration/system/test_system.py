@@ -264,10 +264,10 @@ CHANGES: list[tuple[str, dict[str, Any], str]] = [
     ),
     (
         "change.finish_merge",
-        {"series": "s", "clone": "c", "revisions": [{"id": "a" * 12, "revision": 1}]},
-        "change.merged_locally",
+        {"series": "s", "clone": "c", "problem": "It conflicts", "revisions": [{"id": "a" * 12, "revision": 1}]},
+        "change.merge_failed",
     ),
-    ("change.finish_drop", {"series": "s", "term": 1, "id": "a" * 12}, "change.merged_locally"),  # nothing is dropped
+    ("change.finish_drop", {"series": "s", "term": 1, "id": "a" * 12}, "change.merge_failed"),  # nothing is dropped
     ("change.end_run", {"summary": {}}, "change.run_ended"),
     ("task.complete", {"id": "t-1", "instanceId": "w"}, "task.completed"),
     ("task.claim", {"instanceId": "w"}, "task.claimed"),
