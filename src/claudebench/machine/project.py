@@ -31,6 +31,10 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         timeout_s: the time limit for the setup command, and separately for the check.
         verified: whether the commands have passed, or the user chose to have no check. Earlier versions saved guesses.
         team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
+        sandbox: whether setup, agents, hooks and check run in a sandbox; None if the user has not been asked.
+        sandbox_read: further paths that programs in the sandbox can read. Each is absolute, or starts with `~`.
+        sandbox_write: further paths that they can read and write.
+        sandbox_variables: the names of variables that they get although these hold secrets.
     """
 
     target: str
@@ -41,6 +45,10 @@ class Project(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
     verified: bool = False
     team_digest: str = ""
+    sandbox: bool | None = None
+    sandbox_read: tuple[str, ...] = ()
+    sandbox_write: tuple[str, ...] = ()
+    sandbox_variables: tuple[str, ...] = ()
 
 
 def projects_file() -> Path:
@@ -64,6 +72,7 @@ def remember(main_checkout: Path, project: Project) -> None:
     """Save the choices for a repository, and keep the rest of the file with its comments. Raises `SettingsError`."""
     import tomlkit  # noqa: PLC0415 - slow to import
 
+    chosen = {key: value for key, value in msgspec.structs.asdict(project).items() if value not in (None, ())}
     path = projects_file().resolve()  # it may be a link into a repository of dotfiles
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -71,7 +80,7 @@ def remember(main_checkout: Path, project: Project) -> None:
             fcntl.flock(lock, fcntl.LOCK_EX)
             load(main_checkout)  # refuses a damaged file
             document = tomlkit.parse(path.read_text(encoding="utf-8") if path.exists() else "")
-            document.setdefault(stored_path(str(main_checkout)), {}).update(msgspec.structs.asdict(project))
+            document.setdefault(stored_path(str(main_checkout)), {}).update(chosen)
             temporary = path.with_suffix(".new")
             temporary.write_text(document.as_string(), encoding="utf-8")
             temporary.replace(path)
