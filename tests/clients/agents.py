@@ -314,6 +314,10 @@ check_for_update_on_startup = false
 name = "scripted"
 base_url = "http://127.0.0.1:9"
 wire_api = "responses"
+[sandbox_workspace_write]
+# Codex creates .git and other mount points in each writable folder, and leaves them there if it is killed.
+exclude_slash_tmp = true
+exclude_tmpdir_env_var = true
 [analytics]
 enabled = false
 [projects.{repository}]

@@ -68,8 +68,7 @@ async def test_codex_runs_a_command_in_its_sandbox(user: User) -> None:
     """The setting that `doctor` names switches the sandbox on, and both settings for full access switch it off."""
     config = user.home / ".codex/config.toml"
     usual = config.read_text()
-    without_tmp = "[sandbox_workspace_write]\nexclude_slash_tmp = true\nexclude_tmpdir_env_var = true"  # home is there
-    config.write_text(f'sandbox_mode = "workspace-write"\n{usual}\n{without_tmp}')
+    config.write_text(f'sandbox_mode = "workspace-write"\n{usual}')
     assert await sandbox_of("codex", user) == "on"
 
     for setting in ('sandbox_mode = "danger-full-access"', 'default_permissions = ":danger-full-access"'):
