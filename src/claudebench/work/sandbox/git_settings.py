@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.git import environment as git_environment
+from claudebench.work.sandbox.installations import follow_links
 from claudebench.work.sandbox.registry_settings import SettingsCopy, expand_path
 from claudebench.work.sandbox.variables import is_secret, remove_logins
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
+    from collections.abc import Mapping, Sequence
 
 LOCATION_VARIABLES = ("HOME", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL")
 LEFT_OUT = re.compile(
@@ -38,12 +39,12 @@ class GitSettings(NamedTuple):
     hook_folders: list[Path]
 
 
-def copy_git_settings(environment: Mapping[str, str], checkout: Path) -> GitSettings:
+def copy_git_settings(environment: Mapping[str, str], checkout: Path, untrusted: Sequence[Path]) -> GitSettings:
     """Return the global settings that apply to a checkout. The repository's own settings have no part in them."""
     sections = []
     files = []
     hook_folders = []
-    for key, value in _read_global_settings(environment, checkout):
+    for key, value in _read_global_settings(environment, checkout, untrusted):
         if LEFT_OUT.fullmatch(key) or is_secret(key, value):
             continue
         sections.append(_format_setting(key, value))
@@ -54,17 +55,20 @@ def copy_git_settings(environment: Mapping[str, str], checkout: Path) -> GitSett
     return GitSettings(SettingsCopy(expand_path("~/.gitconfig", environment), "".join(sections), files), hook_folders)
 
 
-def _read_global_settings(environment: Mapping[str, str], checkout: Path) -> list[tuple[str, str]]:
+def _read_global_settings(
+    environment: Mapping[str, str], checkout: Path, untrusted: Sequence[Path]
+) -> list[tuple[str, str]]:
     # Git runs outside the sandbox here, so it must not get the worktree's PATH.
     variables = {name: value for name, value in git_environment().items() if name not in LOCATION_VARIABLES}
     variables |= {name: environment[name] for name in LOCATION_VARIABLES if name in environment}
-    command = ["git", "-C", str(checkout), "config", "--list", "--show-scope", "--null"]
+    command = ["git", "-C", str(checkout), "config", "--list", "--show-scope", "--show-origin", "--null"]
     output = subprocess.run(command, env=variables, capture_output=True, check=False, timeout=TIMEOUT_S).stdout  # noqa: S603
     fields = os.fsdecode(output).split("\0")
     settings = []
-    for scope, entry in zip(fields[::2], fields[1::2], strict=False):
+    for scope, origin, entry in zip(fields[::3], fields[1::3], fields[2::3], strict=False):
         key, has_value, value = remove_logins(entry).partition("\n")
-        if scope == "global":
+        # A file that a repository can write could name a private key as the ignore file.
+        if scope == "global" and follow_links(Path(origin.removeprefix("file:")), untrusted):
             settings.append((key, value if has_value else "true"))
     return settings
 

@@ -164,21 +164,16 @@ def _find_own_installation(home: Path) -> list[Mount]:
 
 
 def _find_git_settings(environment: Mapping[str, str], checkout: Path, untrusted: tuple[Path, ...]) -> GitSettings:
-    # A location that leads into a worktree is ignored: its settings could name any file as the ignore file.
-    locations = {
-        name: environment[name]
-        for name in LOCATION_VARIABLES
-        if follow_links(Path(environment.get(name, "")), untrusted)
-    }
+    locations = {name: environment[name] for name in LOCATION_VARIABLES if name in environment}
     files = [expand_path(name, locations) for name in ("~/.gitconfig", "~/.config/git/config", "$GIT_CONFIG_GLOBAL")]
-    return _read_git_settings(tuple(locations.items()), checkout, _stamp(files, ()))
+    return _read_git_settings(tuple(locations.items()), checkout, untrusted, _stamp(files, untrusted))
 
 
 @lru_cache(SEARCHES_KEPT)
 def _read_git_settings(
-    locations: tuple[tuple[str, str], ...], checkout: Path, _files: tuple[StampedPath, ...]
+    locations: tuple[tuple[str, str], ...], checkout: Path, untrusted: tuple[Path, ...], _files: tuple[StampedPath, ...]
 ) -> GitSettings:
-    return copy_git_settings(dict(locations), checkout)
+    return copy_git_settings(dict(locations), checkout, untrusted)
 
 
 def _save(copy: SettingsCopy, folder: Path) -> Mount:

@@ -34,7 +34,8 @@ PUBLIC_NAMES = re.compile(
 )
 SWITCH = re.compile(r"|\d{1,2}|true|false|yes|no|on|off", re.IGNORECASE)
 PATH_LIST = re.compile(r":?/[^\s=]*")
-BUNDLER_LOGIN = re.compile(r"BUNDLE_\w+__\w+=[^/\s]+:[^/\s]*")  # BUNDLE_GEMS__EXAMPLE__COM=user:password
+BUNDLER_LOGIN = re.compile(r"BUNDLE_(?!(BUILD|MIRROR|LOCAL|GEM)__)\S+__\S+")  # named after a host: BUNDLE_EXAMPLE__COM
+CONDA_LOGIN = re.compile(r"(https?://[^/\s]+)/t/[\w-]{16,}")
 WEB_LOGIN = re.compile(r"\b(https?://|socks5h?://)[^/\s\"']*@")
 LOOPBACK_URL = re.compile(r"[\w+:]+://([^/\s?#]*@)?(localhost|127(\.\d+){3}|\[::1\])(:\d+)?(/[\w./-]*)?(\?[\w=&-]*)?")
 
@@ -62,15 +63,15 @@ def list_withheld(environment: Mapping[str, str], kept: Collection[str]) -> list
 
 
 def remove_logins(text: str) -> str:
-    """Return a text without the user names and passwords in its web and proxy URLs."""
-    return WEB_LOGIN.sub(r"\1", text)
+    """Return a text without the user names, passwords and tokens in its web and proxy URLs."""
+    return CONDA_LOGIN.sub(r"\1", WEB_LOGIN.sub(r"\1", text))
 
 
 def is_secret(name: str, value: str) -> bool:
     """Whether a variable or a setting holds a secret."""
     if SWITCH.fullmatch(value) or PUBLIC_NAMES.fullmatch(name):
         return False
-    if _has_secret_name(name) or BUNDLER_LOGIN.fullmatch(f"{name}={value}"):
+    if _has_secret_name(name) or BUNDLER_LOGIN.fullmatch(name):
         return True
     is_path = name.endswith("PATH") or PATH_LIST.fullmatch(value)  # a folder's name can look random
     return not is_path and bool(find_candidates(value))
