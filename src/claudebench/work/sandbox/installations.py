@@ -20,11 +20,13 @@ if TYPE_CHECKING:
 
 SYSTEM_PATH = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|sys)(/.*)?")
 """Paths that every sandbox can read already."""
-IGNORED_PATH = re.compile(r"(/usr)?/s?bin(/.*)?|/(proc|dev)(/.*)?|/mnt/[a-z]/(?i:windows|program|users/.*/appdata).*")
+IGNORED_PATH = re.compile(
+    r"(/usr)?/s?bin(/.*)?|/proc(/.*)?|/dev/null|/mnt/[a-z]/(?i:windows|program|users/.*/appdata).*"
+)
 """The distribution's programs need nothing else, and Windows programs under WSL cannot run in the sandbox."""
 SHARED_FOLDERS = (".local/share", ".local/state", ".config", ".cache", ".ssh", "Desktop", "Documents", "Downloads")
 """Folders of the home directory that belong to no single tool. Neither they nor their parents are mounted."""
-SHARED_SYSTEM_FOLDERS = ("/tmp", "/var/tmp", "/var/lib", f"/run/user/{os.getuid()}")  # noqa: S108
+SHARED_SYSTEM_FOLDERS = ("/tmp", "/var/tmp", "/var/lib", "/dev/shm", f"/run/user/{os.getuid()}")  # noqa: S108
 PREFIX_PARTS = ("bin", "lib", "lib64", "libexec", "include", "share", "pyvenv.cfg")
 SELF_CONTAINED_MARKERS = ("conda-meta", "Cellar", "pkg/tool", "lib/modules", "host/fxr", "bin/m2.conf")
 """A prefix with one of these has its own layout, and is mounted whole: conda, Homebrew, Go, a JDK, .NET and Maven."""
