@@ -155,3 +155,16 @@ def _summarise_errors(stderr: bytes) -> str:
 def environment() -> dict[str, str]:
     """Return the environment without the variables that bind git to another worktree."""
     return {name: value for name, value in os.environ.items() if name not in GIT_VARIABLES}
+
+
+def format_setting(key: str, value: str) -> str:
+    """Return a setting such as `filter.lfs.clean` in the syntax of git's configuration files."""
+    section, _, rest = key.partition(".")
+    subsection, _, name = rest.rpartition(".")
+    heading = f"{section} {_quote(subsection)}" if subsection else section
+    return f"[{heading}]\n\t{name} = {_quote(value)}"
+
+
+def _quote(text: str) -> str:
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'"{escaped}"'

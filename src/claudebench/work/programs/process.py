@@ -11,10 +11,13 @@ from signal import SIGKILL
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING
 
+from claudebench.work.sandbox.bubblewrap import SandboxNotStarted, confine
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
 SUPERVISOR = Path(__file__).with_name("supervisor.py")
+SANDBOX_ERROR_BYTES_MAX = 400
 CHUNK_BYTES = 65_536
 PIPE_CHUNKS_MAX = 16  # Linux limits a pipe to 1 MiB
 
@@ -27,6 +30,7 @@ async def run_program(
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
     kept_open: Sequence[int] = (),
+    mount_options: Sequence[str] | None = None,
 ) -> int:
     """Run a program without a shell and return its exit code, or 128 + N after signal N.
 
@@ -40,10 +44,43 @@ async def run_program(
         cwd: the working directory.
         env: the environment.
         kept_open: file descriptors, such as locks, that stay open until all processes have ended.
+        mount_options: the files of the sandbox in which it runs, from `Sandbox.mount_options`. None: no sandbox.
 
     Raises:
         OSError: the program cannot be started, for example because its arguments are too long.
+        SandboxNotStarted: bubblewrap has failed.
     """
+    if mount_options is None:
+        return await _run(command, stdin=stdin, on_output=on_output, cwd=cwd, env=env, kept_open=kept_open)
+    output_end = bytearray()
+
+    def add(output: bytes) -> None:
+        output_end[:] = (output_end + output)[-SANDBOX_ERROR_BYTES_MAX:]
+        on_output(output)
+
+    with confine(command, mount_options, cwd or Path.cwd(), env or {}) as confined:
+        code = await _run(
+            ("--block-sigterm", *confined.arguments),
+            stdin=stdin,
+            on_output=add,
+            cwd=Path("/"),
+            env=confined.environment,
+            kept_open=(*kept_open, confined.start_file),
+        )
+        if not confined.has_started:
+            raise SandboxNotStarted(" ".join(output_end.decode(errors="replace").split()) or f"exit code {code}")
+        return code
+
+
+async def _run(
+    command: Sequence[str],
+    *,
+    stdin: bytes,
+    on_output: Callable[[bytes], None],
+    cwd: Path | None,
+    env: Mapping[str, str] | None,
+    kept_open: Sequence[int],
+) -> int:
     with ExitStack() as files:
         worker_pipe, _ = _open_pipe(files)  # closed when this process ends, for whatever reason
         output, output_writer = _open_pipe(files)

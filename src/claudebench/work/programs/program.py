@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
@@ -9,13 +10,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 import msgspec
 
 from claudebench.work.programs.arguments import fill_arguments
+from claudebench.work.sandbox.policy import SandboxAccess
 from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from claudebench.agent_choice import AgentChoice
+    from claudebench.work.sandbox.sandbox import Sandbox
 
 
 class Assignment(NamedTuple):
@@ -27,6 +30,7 @@ class Assignment(NamedTuple):
         prompt: the task as a text for a coding agent. It is untrusted, because it contains the task's text.
         conversation: the conversation of an earlier run to resume, or ''.
         on_conversation: receives the id of this run's conversation as soon as the program prints it.
+        sandbox: the sandbox in which the program runs, if any.
     """
 
     task: Mapping[str, Any]
@@ -34,6 +38,7 @@ class Assignment(NamedTuple):
     prompt: str = ""
     conversation: str = ""
     on_conversation: Callable[[str], None] | None = None
+    sandbox: Sandbox | None = None
 
 
 class Launch(NamedTuple):
@@ -126,6 +131,11 @@ class Program:
         # Claude Code would attach the file of each @path without a hook, also if a script of the user starts it.
         variables = {"CLAUDE_CODE_DISABLE_ATTACHMENTS": "1"} if b"@" in task else {}
         return Launch(fill_arguments(self.command, assignment.task), task, variables)
+
+    @contextmanager
+    def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:  # noqa: ARG002
+        """Yield what the program needs in a sandbox, such as its settings and its key. The block is one run."""
+        yield SandboxAccess()
 
     def read(self, line: str, ending: Ending) -> list[OutputText]:  # noqa: ARG002 - for subclasses
         """Return a line of output as people should read it, if at all. Record in `ending` what it shows."""

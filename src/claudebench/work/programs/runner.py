@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 from codecs import getincrementaldecoder
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
@@ -36,7 +37,7 @@ from claudebench.worker.job import (
 from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.programs.budgets import WorkerBudgets
@@ -213,14 +214,22 @@ class ProgramRunner:
 
         output = ProgramOutput(job, self.on_line, read)
         is_running = True
-        env = await self._replace_token(job, program, {**environment, **self.variables, **variables})
-        env |= _task_variables(job)
-        budget_watcher = asyncio.create_task(self.budgets.watch(job, ending, limit)) if self.budgets else None
+        budget_watcher = None
         try:
-            async with limit:
-                ending.code = await run_program(
-                    command, stdin=stdin, on_output=output.add, cwd=assignment.directory, env=env, kept_open=kept_open
-                )
+            async with _surroundings(program, assignment, command[0], environment) as (inherited, mount_options):
+                env = await self._replace_token(job, program, {**inherited, **self.variables, **variables})
+                env |= _task_variables(job)
+                budget_watcher = asyncio.create_task(self.budgets.watch(job, ending, limit)) if self.budgets else None
+                async with limit:
+                    ending.code = await run_program(
+                        command,
+                        stdin=stdin,
+                        on_output=output.add,
+                        cwd=assignment.directory,
+                        env=env,
+                        kept_open=kept_open,
+                        mount_options=mount_options,
+                    )
         except TimeoutError:  # a usage limit or a budget also stops the program by expiring `limit`
             if ending.limit_resets_at is None and not ending.is_over_budget:
                 raise FailTask(f"the time limit of {self.timeout_s:g} s was exceeded", retryable=True) from None
@@ -318,6 +327,21 @@ class ProgramRunner:
                     log.warning("%s; trying again", error)
                 is_logged = True
                 await asyncio.sleep(RETRY_S)
+
+
+@asynccontextmanager
+async def _surroundings(
+    program: Program, assignment: Assignment, executable: str, environment: Mapping[str, str]
+) -> AsyncIterator[tuple[Mapping[str, str], list[str] | None]]:
+    """Yield the environment of one run, and the mount options of its sandbox, if it has one."""
+    sandbox = assignment.sandbox
+    if not sandbox:
+        yield environment, None
+        return
+    access = await sandbox.prepare(environment, executable)
+    with program.sandbox_access(sandbox, assignment) as program_access:
+        access += program_access
+        yield access.variables, await sandbox.mount_options(access.mounts)
 
 
 def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:

@@ -1,9 +1,10 @@
 """Runs one program, and ends all processes that it has started.
 
-    python -I -S supervisor.py WORKER_PIPE PROGRAM ARG...
+    python -I -S supervisor.py WORKER_PIPE [--block-sigterm] PROGRAM ARG...
 
 The supervisor exits like the program: with its exit code, or 128 + N after signal N. SIGTERM ends the program early.
 Each process gets SIGTERM first, and SIGKILL ten seconds later, or after a second SIGTERM.
+`--block-sigterm` is for bubblewrap, whose end would kill the processes in its sandbox at once.
 
 The other end of WORKER_PIPE belongs to the worker only. When the pipe closes, the worker has ended, and all processes
 are killed at once, because another worker will get the task.
@@ -17,7 +18,20 @@ from __future__ import annotations
 import os
 import sys
 from select import select
-from signal import SIG_DFL, SIG_IGN, SIGCHLD, SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGTERM, set_wakeup_fd, signal
+from signal import (
+    SIG_BLOCK,
+    SIG_DFL,
+    SIG_IGN,
+    SIGCHLD,
+    SIGHUP,
+    SIGINT,
+    SIGKILL,
+    SIGPIPE,
+    SIGTERM,
+    pthread_sigmask,
+    set_wakeup_fd,
+    signal,
+)
 from time import monotonic
 
 TYPE_CHECKING = False
@@ -98,6 +112,9 @@ def _start(command: list[str]) -> int:
     _set_process_option(PR_SET_PDEATHSIG, SIGKILL)
     for number in (SIGTERM, SIGCHLD, SIGINT, SIGPIPE):
         signal(number, SIG_DFL)
+    if command[0] == "--block-sigterm":
+        pthread_sigmask(SIG_BLOCK, {SIGTERM})
+        command = command[1:]
     try:
         os.execvp(command[0], command)  # noqa: S606 - without a shell
     except OSError as error:

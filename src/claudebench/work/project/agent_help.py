@@ -16,6 +16,7 @@ import msgspec
 
 from claudebench.amounts import Amount, describe_usage
 from claudebench.errors import ClaudeBenchError
+from claudebench.work.files import erase, read_small
 from claudebench.work.model import TaskStage
 from claudebench.work.programs.budgets import WorkerBudgets
 from claudebench.work.programs.pool import ProgramPool
@@ -23,7 +24,6 @@ from claudebench.work.programs.program import Assignment, Unguarded, last_line
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
 from claudebench.work.project.commands import COMMAND_CHARACTERS_MAX, PROBLEM_CHARACTERS_MAX, ProjectCommands
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
-from claudebench.work.worktrees.directory import erase, read_small
 from claudebench.worker.job import AskUser, FailTask, Paused
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import TaskLoop
@@ -199,7 +199,7 @@ async def _run_program(
     runner: ProgramRunner, job: Job, program: Program, files: WorktreeDirectory, folder: Path
 ) -> str:
     """Run the program, and describe how it has ended. A failure is not raised, because the task would be retried."""
-    assignment = Assignment(job.task, folder, prompt=job.task["description"])
+    assignment = Assignment(job.task, folder, prompt=job.task["description"], sandbox=files.sandbox)
     environment = {**files.environment, "PWD": str(folder)}
     try:
         ending = await runner.run_once(job, program, assignment, environment, [files.lock])

@@ -179,7 +179,9 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     await attempt.track_instructions("start", number=last_number(task), code=code)
     prompt = write_prompt(task, attempt.change, worktree, rule, style, code=code, is_resumed=bool(conversation))
     # The id is saved at once, because the run can be cancelled or killed.
-    assignment = Assignment(task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree))
+    assignment = Assignment(
+        task, worktree.directory, prompt, conversation, partial(_save_conversation, worktree), worktree.files.sandbox
+    )
 
     await attempt.programs.save_agent(job, program)
     state.agent = program.name

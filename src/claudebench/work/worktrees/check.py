@@ -14,7 +14,7 @@ from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
 from claudebench.work.programs.process import run_program
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
 COLOUR = re.compile(rb"\x1b\[[\d;]*[mK]")
 NOT_FOUND = 127  # the shell's exit code for an unknown command
@@ -35,11 +35,18 @@ class SetupFailed(Exception):
 
 
 async def run_shell(
-    command: str, environment: Mapping[str, str], timeout_s: float, lock: int, on_output: Callable[[bytes], None]
+    command: str,
+    environment: Mapping[str, str],
+    timeout_s: float,
+    lock: int,
+    on_output: Callable[[bytes], None],
+    *,
+    mount_options: Sequence[str] | None = None,
 ) -> CheckResult:
     """Run a command in the directory `PWD`, without the variables of ClaudeBench. All its processes end with it.
 
     `lock` is a lock's file descriptor, which stays open until all these processes have ended.
+    With `mount_options`, it runs in a sandbox.
     """
     output_tail = bytearray()
     began_s = monotonic()
@@ -54,7 +61,13 @@ async def run_shell(
     try:
         async with asyncio.timeout(timeout_s):
             code = await run_program(
-                ("/bin/sh", "-c", command), stdin=b"", on_output=add, cwd=Path(env["PWD"]), env=env, kept_open=(lock,)
+                ("/bin/sh", "-c", command),
+                stdin=b"",
+                on_output=add,
+                cwd=Path(env["PWD"]),
+                env=env,
+                kept_open=(lock,),
+                mount_options=mount_options,
             )
     except TimeoutError:
         code = 1

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+from claudebench.work.files import erase
 from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.check_output import record_check_output
-from claudebench.work.worktrees.directory import erase
 from claudebench.work.worktrees.tracked_files import TrackedFiles
 
 if TYPE_CHECKING:

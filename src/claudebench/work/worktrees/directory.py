@@ -16,16 +16,19 @@ import os
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
-from stat import S_ISDIR, S_ISREG
+from stat import S_ISDIR
 from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import uuid4
 
 import msgspec
 
+from claudebench.work.files import erase, read_small
 from claudebench.work.git import Git
 from claudebench.work.model import CheckResult, RoundPhase, RoundState
+from claudebench.work.sandbox.git_view import GitView
+from claudebench.work.sandbox.sandbox import Sandbox, sandbox_folder
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
@@ -34,16 +37,16 @@ from claudebench.work.worktrees.shared_files import relocate, unshare
 from claudebench.work.worktrees.tool_settings import isolate_tools
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from claudebench.machine.project import Project
+    from claudebench.work.sandbox.policy import Mount
     from claudebench.work.worktrees.checkout import Checkout
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
 RECORD_FORMAT = 2
 SETUP_VERSION = 2  # raise it when existing worktrees must be set up again; version 1 left hard links
 SUBMODULE = "160000"  # git's file mode for a submodule
-DIGEST_BYTES_MAX = 4_000_000
 CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 CACHE_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
 MANIFESTS = re.compile(
@@ -186,7 +189,9 @@ def _git_dir_of(checkout: Checkout, worktree: Path) -> Path:
 class WorktreeDirectory:
     """The files and git metadata of a worktree whose `lock` this process holds. Without a branch, HEAD is detached."""
 
-    def __init__(self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord) -> None:
+    def __init__(
+        self, checkout: Checkout, path: Path, branch: str, lock: int, record: WorktreeRecord, *, project: Project
+    ) -> None:
         self.checkout = checkout
         self.path = path
         self.branch = branch
@@ -199,6 +204,14 @@ class WorktreeDirectory:
         self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
         self.tools_dir, self.environment, self._overlay = plan_tools(checkout, path)
         self.environment["PORT"] = str(record.port)
+        self.sandbox: Sandbox | None = None
+        if project.sandbox:
+            self.sandbox = Sandbox(
+                worktree=path,
+                checkouts=(checkout.main, checkout.top),
+                repository=GitView(self.git, self.git_dir, checkout.common_dir, branch),
+                project=project,
+            )
 
     @property
     def is_intact(self) -> bool:
@@ -236,6 +249,8 @@ class WorktreeDirectory:
         _repair_pointer(self.git_dir / "gitdir", str(dot_git))
         if self._overlay:
             self._overlay.create()
+        if self.sandbox:
+            self.sandbox.create_folders()
 
     async def move_to(self, commit: str, **fields: Any) -> None:
         """Reset the tracked files and HEAD to a commit. `fields` are saved in the record before the reset begins."""
@@ -369,8 +384,23 @@ class WorktreeDirectory:
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
             return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
         environment = {**self.environment, "PWD": str(self.path / project.directory)}
-        with private_settings(self.git_dir, self.checkout.common_dir):
-            return await run_shell(command, environment, project.timeout_s, self.lock, on_output)
+        with nullcontext() if self.sandbox else private_settings(self.git_dir, self.checkout.common_dir):
+            return await self.run_shell(command, environment, project.timeout_s, on_output)
+
+    async def run_shell(
+        self,
+        command: str,
+        environment: Mapping[str, str],
+        timeout_s: float,
+        on_output: Callable[[bytes], None],
+        mounts: Sequence[Mount] = (),
+    ) -> CheckResult:
+        """Run a shell command. If the worktree has a sandbox, it runs in there, with the additional `mounts`."""
+        if not self.sandbox:
+            return await run_shell(command, environment, timeout_s, self.lock, on_output)
+        access = await self.sandbox.prepare(environment, command.partition(" ")[0], can_move_refs=True)
+        options = await self.sandbox.mount_options([*access.mounts, *mounts])
+        return await run_shell(command, access.variables, timeout_s, self.lock, on_output, mount_options=options)
 
     async def set_up(
         self,
@@ -395,7 +425,8 @@ class WorktreeDirectory:
             self.attach()
         listed = await self.list_files("--modified", "--directory") if result or included else []
         untracked = [file.path for file in listed if file.is_untracked]
-        await asyncio.to_thread(unshare, self.path, untracked, self.checkout.top)
+        if not self.sandbox:  # a sandbox cannot write through links, and a copy would hand it any file that it names
+            await asyncio.to_thread(unshare, self.path, untracked, self.checkout.top)
         work = set(task_files)
         if project.check and result and not result.has_failed:
             # No commit passes while the setup changes a tracked file, so an updated lock file must land with the task.
@@ -438,8 +469,9 @@ class WorktreeDirectory:
     async def delete(self) -> None:
         """Delete the worktree. It is renamed first, because a half-deleted one would look like the task's change."""
         await asyncio.wrap_future(ERASER.submit(lambda: None))  # wait for earlier deletions, or they would pile up
-        with suppress(FileNotFoundError):
-            self.path.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
+        for folder in (sandbox_folder(self.path), self.path):
+            with suppress(FileNotFoundError):
+                folder.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
         erase(self.git_dir / "gitdir")  # first, because git ignores a worktree without this file
         erase(self.git_dir)
         self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="")
@@ -468,20 +500,6 @@ def _repair_pointer(file: Path, line: str) -> None:
     file.write_bytes(content)
 
 
-def erase(path: Path) -> None:
-    """Delete a file or a directory, if it exists. No link is followed."""
-    if path.is_symlink() or not path.is_dir():
-        with suppress(FileNotFoundError, NotADirectoryError):
-            path.unlink()
-        return
-    shutil.rmtree(path, ignore_errors=True)
-    if path.exists():  # Go and Bazel make directories read-only
-        path.chmod(0o700)
-        for child in path.iterdir():
-            erase(child)
-        path.rmdir()
-
-
 def _stamp(path: Path) -> str:
     """Return a value that changes whenever a file changes, without reading the file."""
     try:
@@ -489,15 +507,6 @@ def _stamp(path: Path) -> str:
     except OSError:
         return "missing"
     return "directory" if S_ISDIR(status.st_mode) else f"{status.st_size}:{status.st_ctime_ns}"
-
-
-def read_small(path: Path) -> bytes | None:
-    """Return the content of a regular file of at most 4 MB, or None."""
-    with suppress(OSError):
-        status = path.lstat()
-        if S_ISREG(status.st_mode) and status.st_size <= DIGEST_BYTES_MAX:
-            return path.read_bytes()
-    return None
 
 
 def _digest(path: Path) -> str:

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.work.files import erase
 from claudebench.work.worktrees.check_output import read_check_output
-from claudebench.work.worktrees.directory import erase
 
 if TYPE_CHECKING:
     from claudebench.machine.project import Project

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.work.files import erase
 from claudebench.work.model import CHECK_BYTES_MAX, NAMES_SHOWN, fit, list_names
-from claudebench.work.worktrees.directory import MANIFESTS, erase
+from claudebench.work.worktrees.directory import MANIFESTS
 
 if TYPE_CHECKING:
     from claudebench.work.model import CheckResult

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.work.change import change_id_of
 from claudebench.work.file_locks import try_to_lock
+from claudebench.work.files import erase, read_small
 from claudebench.work.git import GitError
 from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
@@ -33,9 +34,7 @@ from claudebench.work.worktrees.directory import (
     SUBMODULE,
     WorktreeDirectory,
     WorktreeRecord,
-    erase,
     read_record,
-    read_small,
     select_manifests,
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
@@ -627,7 +626,9 @@ class Worktrees:
                     belongs_to_user = not record.base and await self._is_name_in_use(path, branch)
                     with reserve_port(record.port) as reservation:
                         record.port = reservation.getsockname()[1]
-                        files = WorktreeDirectory(self.checkout, path, branch, lock.fileno(), record)
+                        files = WorktreeDirectory(
+                            self.checkout, path, branch, lock.fileno(), record, project=self.project
+                        )
                         try:
                             yield None if belongs_to_user else files
                         finally:

@@ -7,7 +7,7 @@ import json
 import shutil
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.worktrees.directory import erase
+from claudebench.work.files import erase
 
 if TYPE_CHECKING:
     from claudebench.work.worktrees.directory import WorktreeDirectory

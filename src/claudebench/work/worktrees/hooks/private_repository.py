@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.work.worktrees.check import run_shell
-from claudebench.work.worktrees.directory import erase, read_small
+from claudebench.work.files import erase, read_small
+from claudebench.work.git import format_setting
+from claudebench.work.sandbox.policy import Mount
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
 
 if TYPE_CHECKING:
@@ -27,8 +28,8 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.directory import WorktreeDirectory
     from claudebench.work.worktrees.hooks.discovery import CommitHook
 
-MESSAGE_FILE = ".git/COMMIT_EDITMSG"
-EXIT_CODE_FILE = ".git/hook-exit-code"
+MESSAGE_FILE = "COMMIT_EDITMSG"
+EXIT_CODE_FILE = "hook-exit-code"
 SIGNAL_EXIT_CODES = range(129, 160)
 SHA256_LENGTH = 64
 
@@ -74,21 +75,28 @@ class PrivateRepository:
         self._copy_missing_scripts(hook)
         command = ["/bin/sh", "-c", hook.command, hook.name]
         if hook.name == COMMIT_MSG:
-            (files.path / MESSAGE_FILE).write_bytes(f"{message}\n".encode())
-            command.append(MESSAGE_FILE)
-        script = f"{shlex.join(command)}; code=$?; echo $code > {EXIT_CODE_FILE}; exit $code"
+            (self._git_dir / MESSAGE_FILE).write_bytes(f"{message}\n".encode())
+            command.append(f".git/{MESSAGE_FILE}")
+        script = f"{shlex.join(command)}; code=$?; echo $code > .git/{EXIT_CODE_FILE}; exit $code"
         environment = {**files.environment, "PWD": str(files.path), "PATH": self.search_path, "GIT_EDITOR": ":"}
-        result = await run_shell(script, environment, self.timeout_s, files.lock, self.on_output)
+        mounts = [Mount(self._git_dir, files.path / ".git", is_writable=True)]
+        result = await files.run_shell(script, environment, self.timeout_s, self.on_output, mounts)
         exit_code = self._read(EXIT_CODE_FILE)
         was_killed = result.timed_out or not exit_code.isdecimal() or int(exit_code) in SIGNAL_EXIT_CODES
         return CommitHookRun(msgspec.structs.replace(result, command=hook.title), self._read(MESSAGE_FILE), was_killed)
 
+    @property
+    def _git_dir(self) -> Path:
+        """Where the git directory is stored. A sandbox mounts it, so that git outside never reads a hook's settings."""
+        sandbox = self.files.sandbox
+        return sandbox.folder / "hook-git" if sandbox else self.files.path / ".git"
+
     def _read(self, name: str) -> str:
-        return (read_small(self.files.path / name) or b"").decode(errors="replace").strip()
+        return (read_small(self._git_dir / name) or b"").decode(errors="replace").strip()
 
     def _create_git_directory(self, branch: str) -> None:
         files = self.files
-        git_dir = files.path / ".git"
+        git_dir = self._git_dir
         common_dir = files.checkout.common_dir
         erase(git_dir)
         (git_dir / "info").mkdir(parents=True)
@@ -130,7 +138,7 @@ class PrivateRepository:
         for option in checkout.filters[1::2]:  # each follows a `-c`
             key, _, command = option.partition("=")
             settings[key] = command
-        return "\n".join(_format_setting(key, value) for key, value in settings.items())
+        return "\n".join(format_setting(key, value) for key, value in settings.items())
 
     def _copy_hooks(self, source: Path, copy: Path) -> None:
         """Copy a file or directory of `.git/hooks`. A link into the checkout becomes a link into the worktree."""
@@ -157,16 +165,3 @@ class PrivateRepository:
                 with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                     copy.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy(source, copy)
-
-
-def _format_setting(key: str, value: str) -> str:
-    """Return a setting such as `filter.lfs.clean` in the syntax of git's configuration files."""
-    section, _, rest = key.partition(".")
-    subsection, _, name = rest.rpartition(".")
-    heading = f"{section} {_quote(subsection)}" if subsection else section
-    return f"[{heading}]\n\t{name} = {_quote(value)}"
-
-
-def _quote(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return f'"{escaped}"'

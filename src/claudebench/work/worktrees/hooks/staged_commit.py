@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 
 from claudebench.work.commit_message import keep_task_trailer
+from claudebench.work.files import DIGEST_BYTES_MAX
 from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, fit, list_names
-from claudebench.work.worktrees.directory import DIGEST_BYTES_MAX
 from claudebench.work.worktrees.hooks.discovery import MANAGER_FILES, read_package_hooks
 
 if TYPE_CHECKING:

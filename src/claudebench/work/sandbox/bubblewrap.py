@@ -1,0 +1,101 @@
+"""Starts programs under bubblewrap. Only options that version 0.6 has are used."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+ENTRY = Path(__file__).resolve().with_name("entry.py")
+ISOLATION = (
+    "--unshare-user", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--new-session",
+    "--as-pid-1", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--chdir", "/",
+)  # fmt: skip
+PROBE_TIMEOUT_S = 30
+APPARMOR_SWITCH = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
+NOT_LINUX = "the sandbox is not available on macOS; switch on your agent's own instead (docs/how-to/sandbox.md)"
+NOT_INSTALLED = "bubblewrap is not installed; install it, for example with: sudo apt install bubblewrap"
+APPARMOR_REMEDY = "AppArmor restricts user namespaces here; give bwrap a profile (docs/how-to/sandbox.md)"
+NAMESPACE_REMEDY = "allow user namespaces on this machine or in this container (docs/how-to/sandbox.md)"
+
+
+class SandboxNotStarted(OSError):
+    """The sandbox did not start, so the program never ran. No task or change is at fault."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(errno.EPERM, f"the sandbox cannot start: {reason}")
+
+    def __str__(self) -> str:
+        """Return the message without an error number."""
+        return str(self.strerror)
+
+
+class ConfinedCommand(NamedTuple):
+    """A command line that starts with bubblewrap. It must inherit the descriptor `start_file`."""
+
+    arguments: Sequence[str]
+    environment: Mapping[str, str]
+    start_file: int
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the sandbox was built. A program can imitate bubblewrap's messages, but cannot change this."""
+        return os.fstat(self.start_file).st_size == 0
+
+
+@contextmanager
+def confine(
+    command: Sequence[str], mount_options: Sequence[str], directory: Path, environment: Mapping[str, str]
+) -> Iterator[ConfinedCommand]:
+    """Yield a command that runs in a sandbox, for one start during the block. Raises `SandboxNotStarted`."""
+    bubblewrap = _find_bubblewrap()
+    if not bubblewrap:
+        raise SandboxNotStarted(find_sandbox_problem())
+    libraries = _absolute_entries("LD_LIBRARY_PATH")  # some builds of Python need it
+    with TemporaryFile() as start_file:
+        fields = [str(directory), *(f"{name}={value}" for name, value in environment.items())]
+        start_file.write(os.fsencode("\0".join(fields)))
+        start_file.flush()
+        entry = (os.path.realpath(sys.executable), "-I", "-S", str(ENTRY), str(start_file.fileno()))
+        yield ConfinedCommand(
+            arguments=(bubblewrap, *ISOLATION, *mount_options, "--", *entry, *command),
+            environment={"LD_LIBRARY_PATH": libraries} if libraries else {},
+            start_file=start_file.fileno(),
+        )
+
+
+def find_sandbox_problem() -> str:
+    """Return why no sandbox can start on this machine and what to do, or ''."""
+    if os.uname().sysname != "Linux":
+        return NOT_LINUX
+    bubblewrap = _find_bubblewrap()
+    if not bubblewrap:
+        return NOT_INSTALLED
+    command = (bubblewrap, "--ro-bind", "/", "/", *ISOLATION, "--", "/bin/sh", "-c", ":")
+    try:
+        probe = subprocess.run(command, input=b"", capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)  # noqa: S603
+    except (OSError, subprocess.TimeoutExpired):
+        return f"{bubblewrap} does not run; install bubblewrap again"
+    if probe.returncode == 0:
+        return ""
+    reason = " ".join(probe.stderr.decode(errors="replace").split())
+    is_apparmor = os.access(APPARMOR_SWITCH, os.R_OK) and APPARMOR_SWITCH.read_text().strip() == "1"
+    return f"bubblewrap fails ({reason}); {APPARMOR_REMEDY if is_apparmor else NAMESPACE_REMEDY}"
+
+
+def _find_bubblewrap() -> str | None:
+    return shutil.which("bwrap", path=_absolute_entries("PATH"))
+
+
+def _absolute_entries(variable: str) -> str:
+    """Return one of the worker's own search paths without relative entries, which could lead into a worktree."""
+    return ":".join(filter(os.path.isabs, os.environ.get(variable, "").split(":")))

@@ -1,0 +1,120 @@
+"""The sandbox of one worktree: its private folders, and what its programs can reach.
+
+shop.worktrees/.sandbox/t-17/home       appears as the home directory
+shop.worktrees/.sandbox/t-17/git        appears as the repository's `.git`
+shop.worktrees/.sandbox/caches/tasks    appears as `~/.cache`; the check has its own
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.errors import SettingsError
+from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.sandbox.file_tree import SandboxFileTree
+from claudebench.work.sandbox.installations import find_installations
+from claudebench.work.sandbox.policy import Mount, SandboxAccess
+from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
+from claudebench.work.sandbox.user_paths import list_private_folders, read_user_mounts
+from claudebench.work.sandbox.variables import drop_secrets
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from claudebench.machine.project import Project
+    from claudebench.work.sandbox.git_view import GitView
+
+SANDBOXES = ".sandbox"
+TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
+
+
+def sandbox_folder(worktree: Path) -> Path:
+    """Return the folder with the private files of a worktree's sandbox."""
+    return worktree.parent / SANDBOXES / worktree.name
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sandbox:
+    """The sandbox of a worktree whose lock this process holds. `checkouts` are the user's, the main one first."""
+
+    worktree: Path
+    checkouts: tuple[Path, ...]
+    repository: GitView
+    project: Project
+
+    @property
+    def folder(self) -> Path:
+        """A folder that no sandbox sees, and that is deleted with the worktree."""
+        return sandbox_folder(self.worktree)
+
+    @property
+    def home(self) -> Path:
+        """The private home directory. Its content is hostile."""
+        return self.folder / "home"
+
+    @property
+    def cache(self) -> Path:
+        """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
+        return self.folder.parent / "caches" / ("check" if self.worktree.name == "check" else "tasks")
+
+    def create_folders(self) -> None:
+        """Create the private folders, unless they exist."""
+        self.folder.parent.mkdir(0o700, exist_ok=True)
+        self.home.mkdir(parents=True, exist_ok=True)
+        self.cache.mkdir(parents=True, exist_ok=True)
+        if os.geteuid() == 0:  # a program could leave a setuid file for other users
+            self.worktree.parent.chmod(0o700)
+            self.repository.git_dir.chmod(0o700)
+
+    async def prepare(
+        self, environment: Mapping[str, str], program: str = "", *, can_move_refs: bool = False
+    ) -> SandboxAccess:
+        """Return the mounts and the complete environment for one run. Raises `SandboxNotStarted`.
+
+        Refs are discarded after the run. An agent cannot move them, because it would lose what it has stashed.
+        """
+        self.create_folders()
+        # As a mount, the file cannot be changed to lead the user's git to a repository with hostile settings.
+        pointer = self.folder / "git-pointer"
+        pointer.write_bytes(b"gitdir: " + bytes(self.repository.git_dir) + b"\n")
+        own_mounts = [
+            Mount(self.home, Path.home(), is_writable=True),
+            Mount(self.cache, Path.home() / ".cache", is_writable=True),
+            Mount(self.worktree, self.worktree, is_writable=True),
+            Mount(pointer, self.worktree / ".git"),
+            *await self.repository.create(self.folder / "git", can_move_refs=can_move_refs),
+        ]
+        temporary = {name: "/tmp" for name in TEMPORARY_VARIABLES if name in environment}  # noqa: S108 - private
+        from_user = await asyncio.to_thread(self._find_user_access, environment, program)
+        return from_user + SandboxAccess(own_mounts, temporary)
+
+    async def mount_options(self, mounts: Sequence[Mount]) -> list[str]:
+        """Return the options of bubblewrap for the mounts of one run."""
+
+        def build() -> list[str]:
+            tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve())
+            tree.add(mounts)
+            return tree.prepare()
+
+        return await asyncio.to_thread(build)
+
+    def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
+        """Return the user's variables and tools, and the paths in the user's settings."""
+        try:
+            user_mounts = read_user_mounts(self.project, self.checkouts[0])
+        except SettingsError as error:
+            raise SandboxNotStarted(error.message) from None
+        variables = drop_secrets(environment, self.project.sandbox_variables)
+        writable = [mount.source for mount in user_mounts if mount.is_writable]
+        untrusted = (*self.checkouts, self.repository.common_dir, self.worktree.parent.resolve(), *writable)
+        tools = find_tool_access(variables, ToolFolders(self.checkouts[0], self.folder / "settings", untrusted))
+        installation = find_installations([Path(program)], Path.home(), untrusted)
+        return SandboxAccess(installation, variables) + tools + SandboxAccess(user_mounts)
+
+    def _list_hidden(self) -> list[Path]:
+        folders = [*list_private_folders(self.checkouts[0]), *self.checkouts, self.repository.common_dir]
+        return [folder.resolve() for folder in folders]

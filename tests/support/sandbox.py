@@ -1,0 +1,10 @@
+"""Skips the tests of the sandbox on machines where it cannot start."""
+
+from __future__ import annotations
+
+import pytest
+
+from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
+
+PROBLEM = find_sandbox_problem()
+needs_sandbox = pytest.mark.skipif(bool(PROBLEM), reason=PROBLEM)
