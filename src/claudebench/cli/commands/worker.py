@@ -21,6 +21,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.project.sandbox_choice import choose_sandbox, describe_sandbox
 from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -50,6 +51,7 @@ class WorkerOptions(NamedTuple):
     budget: str | None = None
     repair: str | None = None
     from_: str = ""
+    sandbox: bool | None = None
 
 
 agent_option = click.option(
@@ -78,6 +80,11 @@ from_option = click.option(
     "--check",
     metavar="CMD",
     help="Command that each change must pass, '' for none, or `ask` to choose again. Saved once it has passed.",
+)
+@click.option(
+    "--sandbox/--no-sandbox",
+    default=None,
+    help="Whether the setup, the agents and the check can change only their worktree (Linux). It is remembered.",
 )
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
 @click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
@@ -115,6 +122,7 @@ def work(
     programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
     checkout = asyncio.run(open_checkout(Path.cwd()))
+    worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     prefix = worktree_prefix(client.workspace, agent_names)
@@ -225,6 +233,13 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
     return usable, agent_names
 
 
+def _choose_sandbox(checkout: Checkout, options: WorkerOptions) -> bool | None:
+    """Decide whether this run is sandboxed, and print that. Return None if the user has made no choice."""
+    is_on = choose_sandbox(checkout.main, TerminalDialogue(json=options.json), option=options.sandbox)
+    WorkerDisplay(json=options.json).announce("sandbox", describe_sandbox(is_on=bool(is_on)), sandboxed=bool(is_on))
+    return is_on
+
+
 def _choose_project(
     checkout: Checkout, options: WorkerOptions, client: AsyncClient, programs: Sequence[Program]
 ) -> ProjectChoice:
@@ -233,7 +248,13 @@ def _choose_project(
         output.print_note(f"agents begin at the last commit, without uncommitted changes ({checkout.changes} here)")
     chooser = ProjectChooser(
         checkout,
-        ProjectOptions(options.setup, options.check, options.remote, may_repair=options.repair is not None),
+        ProjectOptions(
+            options.setup,
+            options.check,
+            options.remote,
+            may_repair=options.repair is not None,
+            is_sandboxed=options.sandbox,
+        ),
         client=client,
         programs=programs,
         dialogue=TerminalDialogue(json=options.json),

@@ -37,10 +37,10 @@ class TerminalDialogue:
         self.show(description)
         return nullcontext()
 
-    def confirm(self, question: str) -> bool:
+    def confirm(self, question: str, *, default: bool | None = None) -> bool:
         termios.tcflush(sys.stdin, termios.TCIFLUSH)  # keys that were pressed earlier confirm nothing
         with _interruptible():
-            return click.confirm(question, default=None, err=True)
+            return click.confirm(question, default=default, err=True)
 
     def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
         termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an impatient Enter must not start a paid run

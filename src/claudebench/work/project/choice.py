@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import asdict, replace
 
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project, load, remember
+from claudebench.machine.project import Project, load, load_sandbox_settings, remember
 from claudebench.machine.repository import PROJECT_FILE
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
@@ -50,6 +50,7 @@ class ProjectOptions(NamedTuple):
     check: str | None = None
     remote: str | None = None
     may_repair: bool = False
+    is_sandboxed: bool | None = None
 
 
 @dataclass(slots=True)
@@ -117,6 +118,8 @@ class ProjectChooser:
         self._project = self._saved or _new_project(checkout)
         if options.remote is not None:
             self._project = replace(self._project, remote=options.remote)
+        if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
+            self._project = replace(self._project, sandbox=options.is_sandboxed)
         self._queue = MergeQueue(Worktrees(checkout, self._project), client, reporter)  # only for reading
 
     async def choose(self) -> ProjectChoice:
@@ -250,7 +253,8 @@ class ProjectChooser:
 def _new_project(checkout: Checkout) -> Project:
     if not checkout.branch or checkout.branch.startswith("claudebench/"):
         raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
-    return Project(target=checkout.branch)
+    settings = asdict(load_sandbox_settings(checkout.main)) | {"target": checkout.branch}
+    return Project(**settings)
 
 
 def _find_directory(checkout: Checkout, saved: Project | None) -> str:

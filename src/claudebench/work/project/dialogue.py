@@ -34,8 +34,8 @@ class ProjectDialogue(Protocol):
     def progress(self, description: str) -> AbstractContextManager[object]:
         """Show that a slow step runs during the block."""
 
-    def confirm(self, question: str) -> bool:
-        """Ask for an explicit yes or no."""
+    def confirm(self, question: str, *, default: bool | None = None) -> bool:
+        """Ask for a yes or no. Without a default, the answer must be explicit."""
 
     def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
         """Ask for one of the steps, each of which has a description."""

@@ -13,7 +13,7 @@ from claudebench.work.sandbox.file_tree import list_entries
 from claudebench.work.sandbox.policy import Mount
 
 if TYPE_CHECKING:
-    from claudebench.machine.project import Project
+    from claudebench.machine.project import SandboxSettings
 
 REPLACED_FOLDERS = frozenset({"/", "/dev", "/proc", "/run", "/tmp"})  # noqa: S108 - only compared
 
@@ -24,7 +24,7 @@ def list_private_folders(checkout: Path) -> list[Path]:
     return [Path(os.path.realpath(folder)) for folder in folders]
 
 
-def read_user_mounts(project: Project, checkout: Path) -> list[Mount]:
+def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
     """Return the mounts for the user's two lists. Raises `SettingsError` for a path that cannot be used."""
     mounts = []
     for setting, entries in (("sandbox_read", project.sandbox_read), ("sandbox_write", project.sandbox_write)):
