@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.tables import for_each_row
 
 import claudebench
 from claudebench.work.sandbox.registry_settings import list_files_with_credentials
 from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
-from tests.support.tables import for_each_row
 
 if TYPE_CHECKING:
     from claudebench.work.sandbox.policy import SandboxAccess
