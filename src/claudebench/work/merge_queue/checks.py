@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult, fit
+from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,10 +50,11 @@ class TreeChecker:
         self.usual_s = 0.0  # the duration of the latest check that has passed
 
     async def digest(self, commit: str) -> str:
-        """Return a digest of a commit's tree, the setup, the check and their folder."""
+        """Return a digest of a commit's tree, the setup, the check, their folder and whether they are sandboxed."""
         project = self._worktrees.project
         tree = await self._replayer.tree_of(commit)
-        inputs = (RULES_VERSION, tree, project.setup, project.check, project.directory)
+        sandbox = ["sandbox"] if project.sandbox else []
+        inputs = (RULES_VERSION, tree, project.setup, project.check, project.directory, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
     async def find_pass(self, commit: str) -> CheckResult | None:
@@ -102,6 +105,8 @@ class TreeChecker:
         self._on_check(description)
         try:
             result = await self._worktrees.run_check(commit)
+        except SandboxNotStarted as error:
+            raise MergeQueuePaused(f"The check did not run, because {error}") from None
         finally:
             self._on_check("")
         return await self.record(commit, result)

@@ -22,6 +22,7 @@ from claudebench.work.programs.arguments import find_program
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
+from claudebench.work.sandbox.policy import SandboxAccess
 from claudebench.worker.job import (
     OUTPUT_MAX,
     AskUser,
@@ -339,6 +340,8 @@ async def _surroundings(
         yield environment, None
         return
     access = await sandbox.prepare(environment, executable)
+    scripts = filter(os.path.isfile, () if program.choice else program.command)  # as in `-- sh ~/agent.sh`
+    access += SandboxAccess(sandbox.mount_scripts(map(Path, scripts)))
     with program.sandbox_access(sandbox, assignment) as program_access:
         access += program_access
         yield access.variables, await sandbox.mount_options(access.mounts)

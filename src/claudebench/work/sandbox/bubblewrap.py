@@ -20,6 +20,7 @@ ISOLATION = (
     "--unshare-user", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--new-session",
     "--as-pid-1", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--chdir", "/",
 )  # fmt: skip
+ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
 PROBE_TIMEOUT_S = 30
 APPARMOR_SWITCH = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 NOT_LINUX = "the sandbox is not available on macOS; switch on your agent's own instead (docs/how-to/sandbox.md)"
@@ -60,15 +61,15 @@ def confine(
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
         raise SandboxNotStarted(find_sandbox_problem())
-    libraries = _absolute_entries("LD_LIBRARY_PATH")  # some builds of Python need it
+    capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
     with TemporaryFile() as start_file:
         fields = [str(directory), *(f"{name}={value}" for name, value in environment.items())]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
-        entry = (os.path.realpath(sys.executable), "-I", "-S", str(ENTRY), str(start_file.fileno()))
+        entry = (os.path.realpath(sys.executable), "-P", "-S", str(ENTRY), str(start_file.fileno()))
         yield ConfinedCommand(
-            arguments=(bubblewrap, *ISOLATION, *mount_options, "--", *entry, *command),
-            environment={"LD_LIBRARY_PATH": libraries} if libraries else {},
+            arguments=(bubblewrap, *ISOLATION, *capabilities, *mount_options, "--", *entry, *command),
+            environment=_entry_environment(),
             start_file=start_file.fileno(),
         )
 
@@ -90,6 +91,18 @@ def find_sandbox_problem() -> str:
     reason = " ".join(probe.stderr.decode(errors="replace").split())
     is_apparmor = os.access(APPARMOR_SWITCH, os.R_OK) and APPARMOR_SWITCH.read_text().strip() == "1"
     return f"bubblewrap fails ({reason}); {APPARMOR_REMEDY if is_apparmor else NAMESPACE_REMEDY}"
+
+
+def _entry_environment() -> dict[str, str]:
+    """Return the variables with which `entry.py` loads no code from the private home, also if Python lies below it."""
+    prefix = Path(sys.base_prefix).resolve()
+    environment = {"PYTHONHOME": str(prefix)}  # otherwise a planted `pyvenv.cfg` could name another standard library
+    folders = [Path(entry).resolve() for entry in _absolute_entries("LD_LIBRARY_PATH").split(":") if entry]
+    home = Path.home().resolve()
+    libraries = [str(folder) for folder in folders if folder == prefix / "lib" or not folder.is_relative_to(home)]
+    if libraries:  # some builds of Python need them
+        environment["LD_LIBRARY_PATH"] = ":".join(libraries)
+    return environment
 
 
 def _find_bubblewrap() -> str | None:

@@ -1,6 +1,6 @@
 """The first process in a sandbox. It starts the program, and the kernel kills all other processes when it ends.
 
-    python -I -S entry.py START_FILE PROGRAM ARG...
+    python -P -S entry.py START_FILE PROGRAM ARG...
 
 START_FILE is a descriptor with the program's folder and environment. As the environment of bubblewrap, a variable such
 as LD_LIBRARY_PATH could load a worktree's code outside the sandbox. The file is emptied once the sandbox has started.

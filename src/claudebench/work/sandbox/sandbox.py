@@ -14,21 +14,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.errors import SettingsError
+from claudebench.work.files import read_small
 from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.sandbox.caches import SANDBOXES, SandboxCaches
 from claudebench.work.sandbox.file_tree import SandboxFileTree
-from claudebench.work.sandbox.installations import find_installations
+from claudebench.work.sandbox.installations import find_installations, follow_links
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
 from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
 from claudebench.work.sandbox.user_paths import list_private_folders, read_user_mounts
 from claudebench.work.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from claudebench.machine.project import Project
     from claudebench.work.sandbox.git_view import GitView
 
-SANDBOXES = ".sandbox"
 TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
 
 
@@ -59,7 +60,20 @@ class Sandbox:
     @property
     def cache(self) -> Path:
         """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
-        return self.folder.parent / "caches" / ("check" if self.worktree.name == "check" else "tasks")
+        return SandboxCaches(self.worktree.parent).folder / ("check" if self.worktree.name == "check" else "tasks")
+
+    @property
+    def setup_inputs(self) -> tuple[object, ...]:
+        """What a setup's result depends on, besides the command and the files."""
+        project = self.project
+        generation = SandboxCaches(self.worktree.parent).generation
+        return (project.sandbox_read, project.sandbox_write, project.sandbox_variables, generation)
+
+    def mount_scripts(self, paths: Iterable[Path]) -> list[Mount]:
+        """Return read-only mounts for scripts that the user has chosen, unless a sandbox can have redirected them."""
+        writable = [Path(path).expanduser().resolve() for path in self.project.sandbox_write]
+        excluded = [*list_private_folders(self.checkouts[0]), *writable]
+        return [Mount(path, path) for path in paths if follow_links(path, excluded)]
 
     def create_folders(self) -> None:
         """Create the private folders, unless they exist."""
@@ -85,9 +99,10 @@ class Sandbox:
             Mount(self.home, Path.home(), is_writable=True),
             Mount(self.cache, Path.home() / ".cache", is_writable=True),
             Mount(self.worktree, self.worktree, is_writable=True),
-            Mount(pointer, self.worktree / ".git"),
             *await self.repository.create(self.folder / "git", can_move_refs=can_move_refs),
         ]
+        if not (self.worktree / ".git").is_dir():  # hooks have a directory there
+            own_mounts.append(Mount(pointer, self.worktree / ".git"))
         temporary = {name: "/tmp" for name in TEMPORARY_VARIABLES if name in environment}  # noqa: S108 - private
         from_user = await asyncio.to_thread(self._find_user_access, environment, program)
         return from_user + SandboxAccess(own_mounts, temporary)
@@ -117,4 +132,8 @@ class Sandbox:
 
     def _list_hidden(self) -> list[Path]:
         folders = [*list_private_folders(self.checkouts[0]), *self.checkouts, self.repository.common_dir]
+        for link in self.repository.common_dir.glob("worktrees/*/gitdir"):  # the user's own can be anywhere
+            if not link.parent.name.startswith("claudebench-"):
+                dot_git = link.parent / os.fsdecode(read_small(link) or b"").strip()
+                folders.append(dot_git.parent)
         return [folder.resolve() for folder in folders]

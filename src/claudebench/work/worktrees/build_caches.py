@@ -55,6 +55,10 @@ class BuildCaches:
                         if path.parent.name in CACHE_PARENTS:
                             path.parent.mkdir(exist_ok=True)
                         cache.rename(path)
+        self.discard()
+
+    def discard(self) -> None:
+        """Delete the caches that were set aside."""
         erase(self._shelf)
 
     def _move_out(self, untracked: list[str]) -> bool:

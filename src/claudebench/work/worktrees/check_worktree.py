@@ -39,7 +39,9 @@ async def check_commit(
     digest = await files.setup_digest(project, commit, included)
     caches = BuildCaches(files)
     is_ready = False
-    if files.is_intact:
+    if files.has_switched_sandbox:  # what a sandbox has built must not run outside it
+        await asyncio.to_thread(caches.discard)
+    elif files.is_intact:
         files.attach()
         listed = await files.list_files("--directory")
         await caches.set_aside([file.path for file in listed if file.is_untracked])

@@ -84,6 +84,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         conflicts: the files that had a conflict, and may still have markers.
         port: the value of `PORT` for the worktree's programs.
         is_trimmed: whether its dependencies and caches have been deleted since the last setup.
+        is_sandboxed: whether its programs have run in a sandbox.
     """
 
     created_at: str = ""
@@ -99,6 +100,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     conflicts: list[str] = []
     port: int = 0
     is_trimmed: bool = False
+    is_sandboxed: bool = False
     state: RoundState = msgspec.field(default_factory=RoundState)
     format: int = RECORD_FORMAT
 
@@ -219,6 +221,11 @@ class WorktreeDirectory:
         exists = (self.path / ".git").is_file() and not self.path.is_symlink()
         return exists and (self.git_dir / "index").is_file() and not self.record.moving_to
 
+    @property
+    def has_switched_sandbox(self) -> bool:
+        """Whether the sandbox was switched on or off since the worktree's packages were installed."""
+        return self.record.is_sandboxed != bool(self.sandbox)
+
     def save(self, **fields: Any) -> None:
         """Change fields of the record, and replace its file atomically.
 
@@ -301,12 +308,15 @@ class WorktreeDirectory:
 
     def walk(self, name: str) -> Iterator[str]:
         """Yield a relative path and all paths below it, without entering caches or symbolic links."""
-        name = name.rstrip("/")
+        if not self.is_behind_link(name):
+            yield from self._walk(name.rstrip("/"))
+
+    def _walk(self, name: str) -> Iterator[str]:
         path = self.path / name
         yield name
         if path.is_dir() and not path.is_symlink() and not self.is_cache(name):
             for child in sorted(path.iterdir()):
-                yield from self.walk(f"{name}/{child.name}")
+                yield from self._walk(f"{name}/{child.name}")
 
     def walk_files(self, name: str) -> list[str]:
         """Return the files and links at or below a path, except caches."""
@@ -375,7 +385,8 @@ class WorktreeDirectory:
                 if path in words or entry.startswith(SUBMODULE) or MANIFESTS.search(path):
                     tree_entries.append(entry)
         stamps = [(path, _stamp((self.checkout.top / path).resolve())) for path in included]
-        inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay)
+        sandbox = self.sandbox.setup_inputs if self.sandbox else ()
+        inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
     async def run(self, command: str, project: Project, on_output: Callable[[bytes], None]) -> CheckResult:
@@ -474,7 +485,7 @@ class WorktreeDirectory:
                 folder.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
         erase(self.git_dir / "gitdir")  # first, because git ignores a worktree without this file
         erase(self.git_dir)
-        self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="")
+        self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="", is_sandboxed=bool(self.sandbox))
         for renamed in self.path.parent.glob(".deleted-*"):  # including those that a killed worker has left
             ERASER.submit(erase, renamed)
 

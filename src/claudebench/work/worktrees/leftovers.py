@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from claudebench.work.files import erase
+from claudebench.work.sandbox.sandbox import sandbox_folder
 from claudebench.work.worktrees.check_output import read_check_output
 
 if TYPE_CHECKING:
@@ -57,3 +58,4 @@ def _delete_reproducible(files: WorktreeDirectory, untracked: list[str]) -> None
             with suppress(OSError):  # a folder stays if it is not empty
                 delete(path)
     erase(files.tools_dir)
+    erase(sandbox_folder(files.path) / "home")

@@ -15,6 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from claudebench.work.files import erase
+
 PYTHON = re.compile(r"python[\d.]*")
 PYTHON_SCRIPT = re.compile(rb"#!(/bin/sh\n'''exec' )?[^\n]*/python")  # the longer form is for paths with spaces
 SCRIPT_HEADER_BYTES = 1_000
@@ -38,7 +40,7 @@ class PythonOverlay(NamedTuple):
         config = self.path / "pyvenv.cfg"
         if config.exists():
             return
-        shutil.rmtree(self.path, ignore_errors=True)
+        erase(self.path)  # it can have become a link
         (self.path / "bin").mkdir(parents=True)
         for packages in self.activated.glob("lib/python*/site-packages"):
             own_packages = self.path / packages.relative_to(self.activated)

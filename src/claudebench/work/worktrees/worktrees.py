@@ -13,7 +13,7 @@ import os
 import re
 import socket
 import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -24,6 +24,7 @@ from claudebench.work.files import erase, read_small
 from claudebench.work.git import GitError
 from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
+from claudebench.work.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
 from claudebench.work.worktrees.check_output import read_check_output
@@ -51,6 +52,7 @@ LOCK_CHECK_S = 0.1
 LISTING_BYTES_MAX = 500_000
 SAVE_MESSAGE = "Save the work"
 UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
+SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files now run with all your rights]\n"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -159,13 +161,18 @@ class Worktree:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
             self.state.is_open_to_user = is_for_user
-            await self._files.move_to(start, base=start, head=start)
+            await self._files.move_to(start, base=start, head=start, is_sandboxed=bool(self._files.sandbox))
             await self._set_up(start, start, is_untouched=True)
             return
         if self.state.is_open_to_user:  # after an interrupted setup, any new file can be the user's
             self._files.save(task_files=None)
         snapshot = await self._save_work()
         self.state.is_open_to_user |= is_for_user
+        if self._files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
+            if not self._files.sandbox:
+                self._on_output(SANDBOX_SWITCHED_OFF)
+            await trim(self._files, self._project)
+            self._files.save(is_sandboxed=bool(self._files.sandbox))
         await self._set_up(snapshot.base, snapshot.commit)
 
     async def snapshot(self) -> Snapshot:
@@ -510,6 +517,7 @@ class Worktrees:
         self.project = project
         self._prefix = prefix
         self._worktrees_dir = checkout.main.with_name(f"{checkout.main.name}.worktrees")
+        self.sandbox_caches = SandboxCaches(self._worktrees_dir)
         self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
 
@@ -624,7 +632,8 @@ class Worktrees:
                     return
                 if is_locked:
                     belongs_to_user = not record.base and await self._is_name_in_use(path, branch)
-                    with reserve_port(record.port) as reservation:
+                    caches = self.sandbox_caches.in_use() if self.project.sandbox else nullcontext()
+                    with reserve_port(record.port) as reservation, caches:
                         record.port = reservation.getsockname()[1]
                         files = WorktreeDirectory(
                             self.checkout, path, branch, lock.fileno(), record, project=self.project

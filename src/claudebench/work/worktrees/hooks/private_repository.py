@@ -18,6 +18,7 @@ import msgspec
 
 from claudebench.work.files import erase, read_small
 from claudebench.work.git import format_setting
+from claudebench.work.sandbox.git_view import STORAGE
 from claudebench.work.sandbox.policy import Mount
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
 
@@ -79,8 +80,7 @@ class PrivateRepository:
             command.append(f".git/{MESSAGE_FILE}")
         script = f"{shlex.join(command)}; code=$?; echo $code > .git/{EXIT_CODE_FILE}; exit $code"
         environment = {**files.environment, "PWD": str(files.path), "PATH": self.search_path, "GIT_EDITOR": ":"}
-        mounts = [Mount(self._git_dir, files.path / ".git", is_writable=True)]
-        result = await files.run_shell(script, environment, self.timeout_s, self.on_output, mounts)
+        result = await files.run_shell(script, environment, self.timeout_s, self.on_output, self._list_mounts(hook))
         exit_code = self._read(EXIT_CODE_FILE)
         was_killed = result.timed_out or not exit_code.isdecimal() or int(exit_code) in SIGNAL_EXIT_CODES
         return CommitHookRun(msgspec.structs.replace(result, command=hook.title), self._read(MESSAGE_FILE), was_killed)
@@ -90,6 +90,16 @@ class PrivateRepository:
         """Where the git directory is stored. A sandbox mounts it, so that git outside never reads a hook's settings."""
         sandbox = self.files.sandbox
         return sandbox.folder / "hook-git" if sandbox else self.files.path / ".git"
+
+    def _list_mounts(self, hook: CommitHook) -> list[Mount]:
+        """Return what a hook needs in a sandbox: its git directory, and the user's hooks outside the checkout."""
+        files = self.files
+        if not files.sandbox:
+            return []
+        folder = files.checkout.common_dir / "hooks"
+        linked = [Path(os.path.realpath(path)) for path in (folder, *folder.glob("*")) if path.is_symlink()]
+        scripts = [path for path in (*linked, Path(hook.source)) if not path_in_checkout(files.checkout, path)]
+        return [*files.sandbox.mount_scripts(scripts), Mount(self._git_dir, files.path / ".git", is_writable=True)]
 
     def _read(self, name: str) -> str:
         return (read_small(self._git_dir / name) or b"").decode(errors="replace").strip()
@@ -104,7 +114,7 @@ class PrivateRepository:
             "HEAD": f"ref: refs/heads/{branch}",
             f"refs/heads/{branch}": self.base,
             "packed-refs": self.refs,
-            "objects/info/alternates": str(common_dir / "objects"),
+            "objects/info/alternates": str((STORAGE if files.sandbox else common_dir) / "objects"),
             "config": self._format_config(),
         }
         for name, text in contents.items():
@@ -135,7 +145,8 @@ class PrivateRepository:
             settings["extensions.objectformat"] = "sha256"
         if "core.hookspath" in settings:  # lefthook reinstalls its hooks when it runs
             settings["core.hookspath"] = ".git/hooks"
-        for option in checkout.filters[1::2]:  # each follows a `-c`
+        filters = () if self.files.sandbox else checkout.filters  # they run in the checkout, which a sandbox lacks
+        for option in filters[1::2]:  # each follows a `-c`
             key, _, command = option.partition("=")
             settings[key] = command
         return "\n".join(format_setting(key, value) for key, value in settings.items())
