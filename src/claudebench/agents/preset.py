@@ -59,7 +59,7 @@ class Preset(ABC):
         It may raise if a field is missing or has an unexpected type.
         """
 
-    def finish(self, ending: Ending) -> None:  # noqa: B027 - most agents print all facts
+    def finish(self, ending: Ending, assignment: Assignment) -> None:  # noqa: B027 - most agents print all facts
         """Complete `ending` after the agent has exited, with facts that its events did not contain."""
 
 

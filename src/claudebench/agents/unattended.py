@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
 from importlib import import_module
 from pathlib import Path, PurePath
@@ -13,17 +13,21 @@ from typing import TYPE_CHECKING
 
 from claudebench.agent_choice import AGENT_ALIASES, AgentChoice, parse_agent, split_agent
 from claudebench.agents.checks import find_guard_problem
+from claudebench.agents.sandbox.access import provide_access
+from claudebench.agents.sandbox.storage import create_conversation_folder
 from claudebench.agents.supported import AGENTS
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.programs.arguments import SHELLS, check_command, require_program
-from claudebench.work.programs.program import Program, Unguarded
+from claudebench.work.programs.program import CannotConfine, Program, Unguarded
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from claudebench.agents.preset import Preset
     from claudebench.work.programs.program import Assignment, Ending, Launch
+    from claudebench.work.sandbox.policy import SandboxAccess
+    from claudebench.work.sandbox.sandbox import Sandbox
     from claudebench.worker.job import OutputText
 
 PRESETS: dict[str, Preset] = {
@@ -68,6 +72,19 @@ class AgentProgram(Program):
             return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
         return self._preset.launch([*self.command, *self._preset.model_arguments(self.model)], assignment)
 
+    @contextmanager
+    def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:
+        """Yield the agent's settings, its login and the task's conversations, or raise `CannotConfine`."""
+        module = import_module(f"{KNOWN_AGENTS[self.agent].package}.sandbox")
+        conversations = create_conversation_folder(self.agent, assignment.task, sandbox.worktree)
+        with ExitStack() as run:
+            try:
+                needs = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
+                access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations))
+            except ValueError as error:
+                raise CannotConfine(f"{self.name} cannot run in the sandbox: {error}") from None
+            yield access
+
     def read(self, line: str, ending: Ending) -> list[OutputText]:
         """Record the event in an output line in `ending`, and return the texts to show for it."""
         with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # not a known event
@@ -76,9 +93,9 @@ class AgentProgram(Program):
                 return pieces
         return super().read(line, ending)
 
-    def finish(self, ending: Ending) -> None:
+    def finish(self, ending: Ending, assignment: Assignment) -> None:
         """Complete the result of a run that has exited. An error or a usage limit makes its exit code non-zero."""
-        self._preset.finish(ending)
+        self._preset.finish(ending, assignment)
         if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
             ending.code = ending.code or 1
         if self.model and ending.code and ending.limit_resets_at is None:
@@ -172,8 +189,8 @@ def require_guard(program: Program, directory: Path, url: str) -> bool:
     return True
 
 
-def resume_interactively(name: str, conversation: str, directory: Path, url: str) -> list[str]:
-    """Return the command that opens a conversation in a terminal. `name` is its agent, such as `claude:haiku`.
+def resume_interactively(name: str, conversation: str, directory: Path, url: str) -> Program:
+    """Return the program that opens a conversation in a terminal. `name` is its agent, such as `claude:haiku`.
 
     Raises:
         SettingsError: the agent is unknown or not installed.
@@ -184,4 +201,4 @@ def resume_interactively(name: str, conversation: str, directory: Path, url: str
     path = program.command[0]
     program.command = [path, *preset.interactive_arguments(path, conversation, split_agent(name).model)]
     require_guard(program, directory, url)
-    return list(program.command)
+    return program

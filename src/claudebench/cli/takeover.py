@@ -29,7 +29,9 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import is_taken_over, list_names, quote_output
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.review.repository import open_queue
+from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.takeover import hold
+from claudebench.work.takeover.confined import run_confined
 from claudebench.work.takeover.landing import land_submitted
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
@@ -42,8 +44,13 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import TerminalClient
     from claudebench.work.model import CodeChange
+    from claudebench.work.programs.program import Program
 
 FILES_SHOWN = 20
+UNCONFINED_SHELL = (
+    "Your shell is not in the sandbox. The agent could write any file here, also .claude/settings.json and installed "
+    "packages, and an agent or a test that you start runs them with all your rights."
+)
 CHOICES = """
   s  submit it to the merge queue
   m  edit the commit message
@@ -127,6 +134,8 @@ class TerminalTakeover:
             return TakeoverChoice.KEEP
         has_resumed = not shell and self._open_conversation(takeover)
         if not has_resumed:
+            if takeover.worktree.sandbox:
+                output.print_note(UNCONFINED_SHELL)
             if takeover.worktree.files.sandbox:
                 output.print_note("The shell has no sandbox: what the agent wrote or installed runs with your rights.")
             output.print_note("Opening a shell there. Type `exit` when you are done.")
@@ -140,18 +149,27 @@ class TerminalTakeover:
         if not state.conversation:
             return False
         try:
-            command = resume_interactively(state.agent, state.conversation, takeover.directory, self._client.url)
-        except (SettingsError, Unguarded) as error:
+            program = resume_interactively(state.agent, state.conversation, takeover.directory, self._client.url)
+            code = self._run_agent(takeover, program)
+        except (SettingsError, Unguarded, SandboxNotStarted) as error:
             output.print_note(f"The conversation cannot be opened: {error}")
             return False
-        output.print_note(f"Opening the conversation with {state.agent}. Exit it when you are done.")
-        environment = takeover.worktree.environment
-        for name in (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE):  # the agent must not get the user's rights
-            environment.pop(name, None)
-        if code := _run_in_foreground(command, takeover.directory, environment):
+        if code:
             shell_command = f"claudebench task takeover {self._task_id} --shell"
             output.print_note(f"{state.agent} exited with {code}. To work without it: {shell_command}")
         return True
+
+    def _run_agent(self, takeover: hold.TaskTakeover, program: Program) -> int:
+        """Run an agent in this terminal, and return its exit code."""
+        sandbox = takeover.worktree.sandbox
+        place = " in the sandbox" if sandbox else ""
+        output.print_note(f"Opening the conversation with {program.name}{place}. Exit it when you are done.")
+        environment = takeover.worktree.environment
+        for name in (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE):  # the agent must not get the user's rights
+            environment.pop(name, None)
+        if sandbox:
+            return self._run(run_confined(self._client, takeover, sandbox, program))
+        return _run_in_foreground(program.command, takeover.directory, environment)
 
     def _submit_unchanged(self, takeover: hold.TaskTakeover) -> int:
         if not takeover.change.is_in_series:

@@ -58,7 +58,7 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
     ending = Ending()
     shown = [program.read(each if isinstance(each, str) else json.dumps(each), ending) for each in lines]
     ending.code, ending.output = code, "\n".join(piece.text for pieces in shown for piece in pieces)
-    program.finish(ending)
+    program.finish(ending, Assignment({}, Path()))
     return ending
 
 

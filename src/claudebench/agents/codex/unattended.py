@@ -13,6 +13,8 @@ import tomli
 
 from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_ON, HOOKS_TRUSTED
 from claudebench.agents.preset import Json, Preset, describe_call
+from claudebench.agents.sandbox.needs import SERVER_VARIABLES
+from claudebench.agents.sandbox.storage import create_conversation_folder, open_regular
 from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.worker.job import OutputText
@@ -52,6 +54,9 @@ class CodexPreset(Preset):
         Codex resumes with a subcommand, so the conversation is hidden from the base class, which would add an option.
         """
         resume = ["resume", "--", assignment.conversation] if assignment.conversation else []
+        if assignment.sandbox:  # Codex's own would refuse the private home and the paths in `sandbox_write`
+            command = [word for word in command if not word.startswith(("--sandbox=", "--add-dir="))]
+            command.append(f"--sandbox={UNCONFINED}")
         command = [*command, *_overrides(assignment.prompt), *resume, "-"]
         return super().launch(command, assignment._replace(conversation=""))
 
@@ -85,13 +90,13 @@ class CodexPreset(Preset):
             case "item.completed", {"type": "file_change"} as item:
                 yield describe_call("edit", " ".join(change["path"] for change in item["changes"]))
 
-    def finish(self, ending: Ending) -> None:
+    def finish(self, ending: Ending, assignment: Assignment) -> None:
         """After a failed run, read from the transcript whether a usage limit caused it, and when the limit resets."""
         thread = ending.conversation or next(iter(_SESSION.findall(ending.output)), "")
         if not thread or not ending.code:
             return
         reset = 0.0
-        for line in _read_transcript(thread):
+        for line in _read_transcript(thread, assignment):
             with suppress(ValueError, LookupError, TypeError):
                 match json.loads(line)["payload"]:
                     case {"type": "task_started"}:  # what precedes it belongs to an earlier run
@@ -116,6 +121,8 @@ def _read_config() -> Json:
 def _overrides(text: str) -> list[str]:
     """Return the options that keep a repository from replacing our server, and `$name` from loading a skill."""
     server = _read_config().get("mcp_servers", {}).get(NAME, {})  # the hooks are calls of this server
+    if "env_vars" in server:
+        server["env_vars"] = list(dict.fromkeys([*server["env_vars"], *SERVER_VARIABLES]))
     pinned = (key for key in ("command", "args", "env_vars") if key in server)
     values = {f"mcp_servers.{NAME}.{key}": json.dumps(server[key], ensure_ascii=False) for key in pinned}
     # `$name` cannot be escaped, so disable every skill that the text mentions.
@@ -125,12 +132,17 @@ def _overrides(text: str) -> list[str]:
     return [f"--config={key}={value}" for key, value in values.items()]
 
 
-def _read_transcript(thread: str) -> list[bytes]:
-    """Return the last lines of a thread's transcript, or no lines if it cannot be read."""
-    for path in user_folder(AGENT, Path.home()).glob(f"sessions/*/*/*/rollout-*-{thread}.jsonl"):
-        with suppress(OSError), path.open("rb") as file:
-            file.seek(max(0, path.stat().st_size - TAIL_BYTES))
-            return file.readlines()
+def _read_transcript(thread: str, assignment: Assignment) -> list[bytes]:
+    """Return the last lines of a thread's transcript, or no lines if it cannot be read. No link is followed."""
+    sessions = user_folder(AGENT, Path.home()) / "sessions"
+    if assignment.sandbox:
+        sessions = create_conversation_folder(AGENT, assignment.task, assignment.sandbox.worktree)
+    with suppress(OSError, RecursionError):
+        paths = (f"{folder}/{name}" for folder, _, names in os.walk(sessions) for name in names)
+        if transcript := next((path for path in paths if path.endswith(f"-{thread}.jsonl")), None):
+            with open(transcript, "rb", opener=open_regular) as file:
+                file.seek(max(0, os.fstat(file.fileno()).st_size - TAIL_BYTES))
+                return file.readlines()
     return []
 
 

@@ -61,7 +61,7 @@ class GeminiPreset(Preset):
                 yield OutputText("message", ending.answer)
                 yield OutputText("log", ending.error)
 
-    def finish(self, ending: Ending) -> None:
+    def finish(self, ending: Ending, assignment: Assignment) -> None:  # noqa: ARG002
         """If a rate limit ended the run, record when it resets, or 0 if that is unknown."""
         if ending.code == TOO_MANY_REQUESTS % 256:  # the exit code is the low byte of the HTTP status
             delays = _DELAY.findall(ending.output)

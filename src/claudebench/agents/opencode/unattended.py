@@ -59,7 +59,7 @@ class OpenCodePreset(Preset):
                     ending.limit_resets_at = ending.limit_resets_at or 0
                 yield OutputText("log", ending.error)
 
-    def finish(self, ending: Ending) -> None:
+    def finish(self, ending: Ending, assignment: Assignment) -> None:  # noqa: ARG002
         """Take the error about an unknown model from the log. Version 1 only reports an "unexpected server error"."""
         logged = _LOGGED_MODEL_ERROR.search(ending.output)
         if ending.error and logged:

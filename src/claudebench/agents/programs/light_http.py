@@ -24,6 +24,7 @@ APPROVAL_WAIT_S = 300
 """How long hooks before a tool call can be held. A user may have to approve the call."""
 PROXY_FAILURES = (502, 504)
 CUT_OFF = "did not reply through its proxy"
+SANDBOX_VARIABLE = "CLAUDEBENCH_IN_SANDBOX"  # set for an agent in the sandbox of `claudebench work`
 ANCESTORS_MAX = 8
 ROOT = 0  # user id
 EVENT_BYTES_MAX = 1_048_576  # the server accepts no larger one
@@ -316,9 +317,9 @@ def post_event(
     """Pass a hook event to `send`. For a remote server, which cannot read the transcripts, add their token counts.
 
     With a `token_file` (an access token), even a loopback URL counts as remote. `init` sets one only with `--server`,
-    so the local port may be a tunnel to another machine.
+    so the local port may be a tunnel to another machine. No server reads the transcripts in a sandbox either.
     """
-    if is_local(url) and not token_file:
+    if is_local(url) and not token_file and SANDBOX_VARIABLE not in os.environ:
         return send(event)
     from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms
 

@@ -92,7 +92,9 @@ class UsageCounter:
         agent = call.params["agent"]
         reader = _READERS[agent]
         attached_report = event.get(EVENT_FIELD)
-        is_unreachable = attached_report is None and not caller.is_local  # the transcripts are on another machine
+        # A task's token can come from a sandbox, whose paths mean other files here.
+        shares_files = caller.is_local and not caller.identity.task
+        is_unreachable = attached_report is None and not shares_files
         reads_transcripts = attached_report is None and not is_unreachable
         paths = reader.find_transcripts(event) if reader and reads_transcripts else ()
         if not (paths or attached_report or is_unreachable):
@@ -117,7 +119,7 @@ class UsageCounter:
         if isinstance(attached_report, dict) and len(session.reports) < REPORTS_MAX:
             session.reports.append(attached_report)
         if is_unreachable and session.unknown_reason:
-            session.unknown_reason = REMOTE
+            session.unknown_reason = NO_COUNTS if caller.identity.task else REMOTE
         if reader and paths:
             session.queue_transcripts(paths, reader)
         return session

@@ -100,6 +100,10 @@ class Unguarded(Exception):
     """The guard would not check the calls of an agent. The message states why, and what to do."""
 
 
+class CannotConfine(Unguarded):
+    """An agent cannot work in the sandbox, as when its login is in the keyring. It is paused like an unguarded one."""
+
+
 class Program:
     """A command of the user, with fields as in `fill_arguments`. It can read the task from stdin, as JSON."""
 
@@ -141,5 +145,5 @@ class Program:
         """Return a line of output as people should read it, if at all. Record in `ending` what it shows."""
         return [OutputText("log", line)]
 
-    def finish(self, ending: Ending) -> None:
+    def finish(self, ending: Ending, assignment: Assignment) -> None:
         """Complete `ending` after the run, with facts that are not in the output."""

@@ -245,7 +245,7 @@ class ProgramRunner:
             output.finish()
         ending.output = str(output)
         ending.seconds = monotonic() - began_s
-        program.finish(ending)
+        program.finish(ending, assignment)
         await self._read_report(job, ending)
         return ending
 

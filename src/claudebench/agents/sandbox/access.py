@@ -1,0 +1,84 @@
+"""Turns what an agent needs into the mounts and variables of one run."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.agents.programs.light_http import SANDBOX_VARIABLE
+from claudebench.agents.sandbox.logins import SharedLogin
+from claudebench.agents.sandbox.needs import GOOGLE_KEY_FILE
+from claudebench.agents.sandbox.storage import PRIVATE_FOLDER, create_login_folder
+from claudebench.agents.sandbox.user_files import mount_user_files
+from claudebench.work.files import erase
+from claudebench.work.sandbox.policy import Mount, SandboxAccess
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.agents.sandbox.needs import LoginFile, SandboxNeeds
+
+
+@contextmanager
+def provide_access(needs: SandboxNeeds, scratch: Path, conversations: Path) -> Iterator[SandboxAccess]:
+    """Yield the access for one run of an agent.
+
+    Args:
+        needs: what the agent needs.
+        scratch: a folder for this run's files, in a folder that no sandbox sees. It is deleted afterwards.
+        conversations: the folder that keeps the task's conversations.
+
+    Raises:
+        ValueError: the agent has no login that works in the sandbox.
+    """
+    if needs.login_problem:
+        raise ValueError(needs.login_problem)
+    erase(scratch)  # a killed worker has left it
+    scratch.mkdir(PRIVATE_FOLDER, parents=True)
+    with ExitStack() as cleanup:
+        cleanup.callback(erase, scratch)
+        if needs.prepare_conversations:
+            needs.prepare_conversations(conversations)
+        mounts = [
+            *_create_folders(needs, scratch),
+            *mount_user_files(needs),
+            *_write_settings(needs, scratch),
+            Mount(conversations, needs.conversations, is_writable=True),
+        ]
+        key_file = Path(needs.variables.get(GOOGLE_KEY_FILE, ""))
+        if key_file.is_absolute():
+            mounts.append(Mount(key_file, key_file))
+        access = SandboxAccess(mounts, {**needs.variables, SANDBOX_VARIABLE: "1"})
+        if needs.login and needs.login.path.is_file():
+            access += cleanup.enter_context(_share_login(needs.login))
+        yield access
+
+
+def _create_folders(needs: SandboxNeeds, scratch: Path) -> Iterator[Mount]:
+    for number, target in enumerate(needs.folders):
+        folder = scratch / f"folder-{number}"
+        folder.mkdir(PRIVATE_FOLDER)
+        for path, text in needs.state.items():
+            if path.parent == target:
+                (folder / path.name).write_text(text, encoding="utf-8")
+        yield Mount(folder, target, is_writable=True)
+
+
+def _write_settings(needs: SandboxNeeds, scratch: Path) -> Iterator[Mount]:
+    for number, (target, text) in enumerate(needs.settings.items()):
+        file = scratch / f"settings-{number}"
+        file.write_text(text, encoding="utf-8")
+        yield Mount(file, target)
+
+
+@contextmanager
+def _share_login(login: LoginFile) -> Iterator[SandboxAccess]:
+    shared = SharedLogin(login, create_login_folder(login.path))
+    with shared.in_use():
+        if login.folder_variable:
+            target = login.path.with_name("login")
+            mount = Mount(shared.copy.parent, target, is_writable=True)
+            yield SandboxAccess([mount], {login.folder_variable: str(target)})
+        else:
+            yield SandboxAccess([Mount(shared.copy, login.path, is_writable=True)])
