@@ -69,6 +69,8 @@ def copy_registry_settings(environment: Mapping[str, str], untrusted: Sequence[P
         text = CredentialFilter(environment).apply(original, path.suffix)
         certificates = [expand_path(name.strip(), environment) for name in CERTIFICATE_SETTING.findall(text)]
         yield SettingsCopy(path, text, certificates)
+        if path == expand_path("$CARGO_HOME/config.toml", environment):  # the sandbox may get the default one
+            yield SettingsCopy(expand_path("~/.cargo/config.toml", environment), text)
 
 
 def list_files_with_credentials(environment: Mapping[str, str]) -> list[Path]:

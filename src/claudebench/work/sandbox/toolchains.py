@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shutil
 import site
 import sys
 import tempfile
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import claudebench
 from claudebench.work.sandbox.git_settings import LOCATION_VARIABLES, GitSettings, copy_git_settings
-from claudebench.work.sandbox.installations import find_installations, follow_links
+from claudebench.work.sandbox.installations import SYSTEM_PATH, find_installations, follow_links
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
 from claudebench.work.sandbox.registry_settings import SettingsCopy, copy_registry_settings, expand_path
 
@@ -32,6 +33,10 @@ class VersionManager(NamedTuple):
     variable: str
     default_folder: str
     patterns: str  # separated by spaces
+
+    def find_folder(self, environment: Mapping[str, str]) -> Path:
+        """Return the manager's folder, which need not exist."""
+        return expand_path(environment.get(self.variable) or self.default_folder, environment)
 
 
 VERSION_MANAGERS = (
@@ -56,11 +61,13 @@ TOOL_FILES = (
     "$DOTNET_ROOT", "$ANDROID_HOME", "$PIP_FIND_LINKS", "$PIP_CONSTRAINT",
 )  # fmt: skip
 CERTIFICATE_VARIABLE = re.compile(r"\w*(CA_?(BUNDLE|CERTS|INFO|FILE|PATH)|SSL_CERT_(FILE|DIR))|PIP_CERT", re.IGNORECASE)
+PNPM_STORE = "pnpm-store"
 CACHES = {
     "XDG_CACHE_HOME": "",
     "npm_config_cache": "npm",
     "YARN_GLOBAL_FOLDER": "yarn-global",
-    "PNPM_HOME": "pnpm-home",  # has the store, and other versions of pnpm
+    "PNPM_HOME": "pnpm-home",  # has other versions of pnpm
+    "pnpm_config_store_dir": PNPM_STORE,
     "BUN_INSTALL_CACHE_DIR": "bun",
     "UV_PYTHON_CACHE_DIR": "uv-python",
     "GOMODCACHE": "go-modules",
@@ -72,6 +79,15 @@ CACHE_VARIABLE = re.compile(
     r"\w*(CACHE(_?(DIR|FOLDER|PATH))?|_config_store_dir)|(COREPACK|PRE_COMMIT|PREK)_HOME|DENO_DIR", re.IGNORECASE
 )
 """Variables with which the user has moved a cache."""
+PRIVATE_PREFIX = ".local/sandbox"
+"""Receives what commands such as `uv tool install` install, because the user's folders on `PATH` are read-only."""
+INSTALL_FOLDERS = {
+    "UV_TOOL_BIN_DIR": "bin",
+    "UV_PYTHON_BIN_DIR": "bin",
+    "PIPX_BIN_DIR": "bin",
+    "GOBIN": "bin",
+    "CARGO_INSTALL_ROOT": "",
+}
 SEARCHES_KEPT = 16
 
 
@@ -80,7 +96,7 @@ class ToolFolders(NamedTuple):
 
     Args:
         checkout: the user's checkout, which selects git's conditional includes.
-        copies: receives the copies of settings files. No sandbox may be able to write it.
+        copies: receives the copies of settings and shims. It belongs to one sandbox, which cannot see it.
         untrusted: the folders that a repository or a sandbox can write. No mount is derived from their content.
     """
 
@@ -96,13 +112,17 @@ def find_tool_access(environment: Mapping[str, str], folders: ToolFolders) -> Sa
     untrusted = tuple(path.resolve() for path in folders.untrusted if not home.resolve().is_relative_to(path.resolve()))
     git = _find_git_settings(environment, folders.checkout, untrusted)
     copies = [git.file, *copy_registry_settings(environment, untrusted)]
+    copies.append(_set_pnpm_store(copies, environment, home / ".cache" / PNPM_STORE))
 
     programs = [*map(Path, environment.get("PATH", "").split(":")), *git.hook_folders]
     files = [*_list_tool_files(environment), *(path for copy in copies for path in copy.named_files)]
     installations = _search(_stamp(programs, untrusted), _stamp(files, untrusted), home, untrusted)
     mounts = [*_find_own_installation(home), *installations, *(_save(copy, folders.copies) for copy in copies)]
+    mounts += _copy_shims(environment, installations, folders.copies)
 
-    variables = _point_at_cache(environment, home / ".cache")
+    variables = _point_at_cache(environment, home / ".cache") | _point_at_private_prefix(environment, home)
+    if SYSTEM_PATH.fullmatch(environment.get("CARGO_HOME", "")):  # such as /usr/local/cargo, which is read-only
+        variables["CARGO_HOME"] = str(home / ".cargo")
     if "GIT_CONFIG_GLOBAL" in environment:
         variables["GIT_CONFIG_GLOBAL"] = str(git.file.path)
     return SandboxAccess(mounts, variables)
@@ -110,7 +130,7 @@ def find_tool_access(environment: Mapping[str, str], folders: ToolFolders) -> Sa
 
 def _list_tool_files(environment: Mapping[str, str]) -> Iterator[Path]:
     for manager in VERSION_MANAGERS:
-        folder = expand_path(environment.get(manager.variable) or manager.default_folder, environment)
+        folder = manager.find_folder(environment)
         if os.access(folder, os.R_OK):
             for pattern in manager.patterns.split():
                 yield from folder.glob(pattern)
@@ -129,6 +149,38 @@ def _point_at_cache(environment: Mapping[str, str], cache: Path) -> dict[str, st
         if is_outside and CACHE_VARIABLE.fullmatch(name) and not os.path.isfile(value):  # noqa: PTH113
             folders.setdefault(name, name.lower())
     return {name: str(cache / folder) for name, folder in folders.items()}
+
+
+def _point_at_private_prefix(environment: Mapping[str, str], home: Path) -> dict[str, str]:
+    prefix = home / PRIVATE_PREFIX
+    variables = {name: str(prefix / folder) for name, folder in INSTALL_FOLDERS.items()}
+    variables["PATH"] = f"{environment.get('PATH', os.defpath)}:{prefix}/bin"
+    # pip falls back to `--user` if its Python is read-only. Packages that the user has there must stay importable.
+    if "PYTHONUSERBASE" not in environment and not any(home.glob(".local/lib/python*")):
+        variables["PYTHONUSERBASE"] = str(prefix)
+    return variables
+
+
+def _set_pnpm_store(copies: list[SettingsCopy], environment: Mapping[str, str], store: Path) -> SettingsCopy:
+    """Return the settings for pnpm before version 11, which would put its store into the worktree, a mount of its own.
+
+    A variable would work too, but npm would warn about it.
+    """
+    path = expand_path("~/.config/pnpm/rc", environment)
+    text = "".join(copy.text for copy in copies if copy.path == path)
+    return SettingsCopy(path, f"{text}store-dir={store}\n")
+
+
+def _copy_shims(environment: Mapping[str, str], installations: list[Mount], copies: Path) -> Iterator[Mount]:
+    """Yield a writable copy of each manager's shims. Under pyenv, `pip install` fails unless it can renew them."""
+    sources = {mount.target: mount.source for mount in installations}
+    for manager in VERSION_MANAGERS:
+        shims = manager.find_folder(environment) / "shims"
+        if shims in sources:
+            copy = copies / f"shims-{manager.variable}"
+            with suppress(FileExistsError, shutil.Error):  # an existing copy is hostile, so it is never updated
+                shutil.copytree(sources[shims], copy, symlinks=True, ignore=shutil.ignore_patterns(".*"))
+            yield Mount(copy, shims, is_writable=True)
 
 
 class StampedPath(NamedTuple):

@@ -118,7 +118,25 @@ def test_a_version_manager_can_add_a_version(home: ToolHome) -> None:
     assert home.visible(".pyenv/versions/3.12.1", ".pyenv/versions/3.13.0") == [".pyenv/versions/3.12.1"]
 
 
-def test_moved_caches_lead_to_the_sandboxes_cache(home: ToolHome) -> None:
+def test_shims_are_a_writable_copy(home: ToolHome) -> None:
+    """A manager can renew its shims without changing the user's, and the next start follows no link among them."""
+    home.write(".pyenv/shims/python", "shim")
+    home.set_path(".pyenv/shims")
+    [shims] = [mount for mount in home.access().mounts if mount.is_writable]
+    (shims.source / "python").unlink()
+    (shims.source / "python").symlink_to(home.path / "planted")
+    assert home.copy_of(".pyenv/shims") == shims.source
+    assert (home.path / ".pyenv/shims/python").read_text() == "shim"
+    assert not (home.path / "planted").exists()
+
+
+def test_pnpm_keeps_its_store_in_the_cache(home: ToolHome) -> None:
+    """The store is named beside the user's other settings, so that it cannot become part of a change."""
+    home.write(".config/pnpm/rc", "store-dir=/data\nsave-exact=true")
+    assert home.copy_of(".config/pnpm/rc").read_text() == f"save-exact=true\nstore-dir={home.path}/.cache/pnpm-store\n"
+
+
+def test_moved_caches_lead_to_the_sandbox_cache(home: ToolHome) -> None:
     """A cache that the user has moved is replaced. Switches and caches in the worktree stay."""
     home.environment |= {"UV_CACHE_DIR": "/data/uv", "UV_NO_CACHE": "1", "PWD": "/t-1", "RUFF_CACHE_DIR": "/t-1/ruff"}
     variables = home.access().variables
