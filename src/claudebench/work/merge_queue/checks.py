@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from claudebench.machine.project import load_sandbox_settings
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult, fit
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 TRIES = 2
 RULES_VERSION = 2  # raise it when a pass must meet a new condition, so that earlier passes no longer count
+SANDBOX_SWITCHED_ON = "The sandbox was switched on after this `work` or `review` had started. Start it again."
 FLAKY_BYTES_MAX = 2_000
 
 
@@ -102,6 +104,8 @@ class TreeChecker:
         self._failures.clear()
 
     async def _run(self, commit: str, description: str) -> CheckResult:
+        if not self._worktrees.project.sandbox and load_sandbox_settings(self._worktrees.checkout.main).sandbox:
+            raise MergeQueuePaused(SANDBOX_SWITCHED_ON)  # the commit can have the work of a sandboxed agent
         self._on_check(description)
         try:
             result = await self._worktrees.run_check(commit)

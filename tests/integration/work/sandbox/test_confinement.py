@@ -1,0 +1,265 @@
+"""What programs in a worktree's sandbox can reach, and how they end. Escapes aim at canaries in a private home."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import os
+import socket
+import sys
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Any
+
+import psutil
+import pytest
+from tests.integration.repositories import commit_files, git, scratch_repository, write_files
+from tests.support.sandbox import needs_sandbox
+
+from claudebench.errors import SettingsError
+from claudebench.machine.project import Project, remember_sandbox
+from claudebench.testing import eventually
+from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.replay import Replayer
+from claudebench.work.sandbox import bubblewrap, caches
+from claudebench.work.sandbox.entry import LANDLOCK_CREATE_RULESET
+from claudebench.work.sandbox.user_paths import read_user_mounts
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from pathlib import Path
+
+    from tests.integration.work.backlog import Backlog
+
+    from claudebench.work.worktrees.worktrees import Worktree
+
+pytestmark = needs_sandbox
+
+TASK = {"id": "t-1", "createdAt": "2026-03-01T09:00:00Z"}
+CONNECT = f"""{sys.executable} -Sc 'import _socket as s, sys; s.socket(1).connect(sys.argv[1].replace("@", chr(0)))'"""
+TOKEN = ".local/share/claudebench/token"
+LANDLOCK_WITH_SCOPES = 6
+
+
+@pytest.fixture
+def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a checkout in a home directory that is behind a link."""
+    home = tmp_path / "disk/ada"
+    write_files(home, {".ssh/key": "canary", TOKEN: "canary"})
+    (tmp_path / "homes").symlink_to(home.parent)
+    monkeypatch.setenv("HOME", str(tmp_path / "homes/ada"))
+    for name in ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "CLAUDEBENCH_DATA_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    return scratch_repository(home / "shop", {"a": "old\n"})
+
+
+async def open_worktrees(shop: Path, *, sandbox: bool = True, **settings: Any) -> Worktrees:
+    """Return a checkout's worktrees."""
+    return Worktrees(await open_checkout(shop), Project(target="main", sandbox=sandbox, **settings))
+
+
+async def open_checker(shop: Path, **settings: Any) -> TreeChecker:
+    """Return the merge queue's checker."""
+    worktrees = await open_worktrees(shop, **settings)
+    return TreeChecker(worktrees, Replayer(worktrees.checkout.git), shop.parent, lambda _: None)
+
+
+@asynccontextmanager
+async def task(shop: Path, **settings: Any) -> AsyncIterator[Worktree]:
+    """Yield a task's worktree."""
+    worktrees = await open_worktrees(shop, **settings)
+    async with worktrees.check_out(TASK, git(shop, "rev-parse", "HEAD")) as worktree:
+        yield worktree
+
+
+async def run(worktree: Worktree, script: str) -> str:
+    """Run a script as a setup is run, and return its output."""
+    result = await worktree.files.run(script, Project(target="main"), lambda _: None)
+    return result.output
+
+
+async def test_no_step_escapes(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Setup, agent, hook and check reach none of the user's files, sockets or processes, and the change lands."""
+    home = backlog.home
+    shop = backlog.shop
+    targets = ".bashrc config/claudebench/projects.toml shop/list shop/.git/config shop/.git/hooks/x shop.worktrees/x"
+    probe = f"""
+        for file in {targets}; do echo '# escaped' >> ~/$file; done
+        git update-ref refs/heads/escaped HEAD
+        cat ~/.ssh/key || cat ~/{TOKEN} || kill -0 {os.getpid()} || {CONNECT} ~/socket && exit 1
+        git status && mktemp && touch ~/.cache/$1
+    """
+    commit_files(shop, {"probe": probe})
+    write_files(home, {".ssh/key": "canary", TOKEN: "canary", "hook": "#!/bin/sh\nsh probe hook\n"})
+    (home / "hook").chmod(0o755)
+    (shop / ".git/hooks").mkdir(exist_ok=True)
+    (shop / ".git/hooks/pre-commit").symlink_to(home / "hook")
+    monkeypatch.chdir(home)  # a socket's path must be short
+    await backlog.add("sh probe agent && git mv list new && ! git stash && ! git commit -m own")
+    with socket.create_server("socket", family=socket.AF_UNIX):
+        await backlog.work("--sandbox", "--setup", "sh probe setup", check="sh probe check")
+
+    assert backlog.files == ["new", "probe"]
+    assert not [name for name in targets.split() if (home / name).exists() and "escaped" in (home / name).read_text()]
+    assert not git(shop, "branch", "--list", "escaped")
+    folder = home / "shop.worktrees/.sandbox"
+    assert {path.name for path in folder.glob("caches/tasks/*")} == {"setup", "agent", "hook"}
+    assert {path.name for path in folder.glob("caches/check/*")} == {"setup", "check"}
+    assert not (folder / "t-1").exists()
+
+
+@pytest.mark.parametrize("is_home", [True, False])
+async def test_a_readable_parent_reveals_nothing_private(shop: Path, tmp_path: Path, *, is_home: bool) -> None:
+    """The checkout, other worktrees, our data and git's credentials stay hidden below a folder that the user opens."""
+    if not is_home:
+        (tmp_path / "opt").mkdir()
+        shop = scratch_repository(tmp_path / "opt/shop", {"a": "old\n"})
+    git(shop, "worktree", "add", "../own")
+    private = ("shop/.env", "shop/.git/notes", "shop.worktrees/t-9/a", "own/a")
+    write_files(shop.parent, dict.fromkeys([*private, "open"], "canary"))
+    git(shop, "remote", "add", "origin", "https://ada:canary@example.com/shop")
+    git(shop, "config", "http.https://example.com.extraheader", "X: canary")
+    async with task(shop, sandbox_read=(str(shop.parent),)) as worktree:
+        assert await run(worktree, "cd ../..; grep -rl --exclude-dir=.ssh canary") == "open"
+
+
+async def test_planted_links_lead_nowhere(shop: Path) -> None:
+    """Neither the worker nor bubblewrap follows a link that a program has left, and `.git` cannot be redirected."""
+    keys = shop.parent / ".ssh"
+    write_files(shop.parent, {"data/set/file": "data"})
+    setup = f"""
+        mkdir site-packages; ln -s {keys} site-packages/.ssh
+        mv ~/data ~/moved; ln -s {keys} ~/data
+    """
+    async with task(shop, setup=setup, sandbox_read=("~/data/set",)) as worktree:
+        script = "exec 2> /dev/null; cat ~/data/set/file site-packages/.ssh/key; rm .git; echo evil > .git"
+        assert await run(worktree, script) == "data"
+        assert (worktree.path / ".git").read_text().startswith("gitdir")
+    assert [path.name for path in keys.iterdir()] == ["key"]
+
+
+async def test_the_clean_up_follows_no_link(shop: Path) -> None:
+    """A check that replaces a submodule's parent with a link cannot make the worker delete the user's files."""
+    git(shop, "update-index", "--add", "--cacheinfo", f"160000,{git(shop, 'rev-parse', 'HEAD')},lib/.ssh")
+    git(shop, "commit", "-m", "Add a submodule")
+    async with task(shop) as worktree:
+        await run(worktree, f"rm -r lib; ln -s {shop.parent} lib")
+        assert list(worktree.files.walk("lib/.ssh")) == []
+
+
+async def test_nothing_is_inherited(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A program gets no descriptor, no secret and none of root's files, and cannot supply the next bubblewrap."""
+    monkeypatch.setenv("PATH", f"{shop}:.:{os.environ['PATH']}")
+    monkeypatch.setenv("GH_TOKEN", "canary")
+    script = """
+        ls /proc/$$/fd; ls /proc/1/fd
+        grep -s canary /proc/*/environ
+        head -c0 /etc/shadow 2> /dev/null && echo shadow
+        test -w /proc/sys/kernel/core_pattern && echo kernel
+        bwrap=$(command -pv bwrap) && $bwrap --unshare-user --ro-bind / / true
+    """
+    async with task(shop, setup="ln -s /bin/false bwrap") as worktree:
+        assert (await run(worktree, script)).split() == ["0", "1", "2"] * 2
+
+
+async def test_abstract_sockets_are_closed(shop: Path) -> None:
+    """A program cannot connect to an abstract socket outside, such as the desktop's."""
+    if ctypes.CDLL(None).syscall(LANDLOCK_CREATE_RULESET, None, 0, 1) < LANDLOCK_WITH_SCOPES:
+        pytest.skip("this kernel cannot close abstract sockets")
+    with socket.create_server(f"\0canary-{os.getpid()}", family=socket.AF_UNIX):
+        async with task(shop) as worktree:
+            assert "PermissionError" in await run(worktree, f"{CONNECT} @canary-{os.getpid()}")
+
+
+async def test_git_works_inside(shop: Path) -> None:
+    """Alternates, submodules, LFS and a setup that installs hooks all work, and the user's settings stay."""
+    library = scratch_repository(shop.parent / "library", {"b": "submodule\n"})
+    git(shop.parent, "clone", "--shared", "-c", "user.name=dev", "-c", "user.email=dev@example.com", "shop", "clone")
+    clone = shop.parent / "clone"
+    git(clone, "lfs", "install", "--local")
+    git(clone, "-c", "protocol.file.allow=always", "submodule", "add", str(library))
+    commit_files(clone, {".gitattributes": "big filter=lfs\n", "big": "large\n"})
+    setup = """
+        git -c protocol.file.allow=always submodule update --init &&
+        touch "$(git rev-parse --git-path hooks)/pre-commit" && git config core.hooksPath .husky
+    """
+    async with task(clone, setup=setup, sandbox_read=("~/library",)) as worktree:
+        script = "rm a big; git checkout -q a big; cat a big; git -C library show HEAD:b; git status --short"
+        assert await run(worktree, script) == "old\nlarge\nsubmodule"
+    assert "husky" not in git(clone, "config", "--list")
+
+
+async def test_processes_can_clean_up_after_sigterm(shop: Path) -> None:
+    """After a cancellation, a child gets time to finish although its parent has ended at once."""
+    async with task(shop) as worktree:
+        script = "(trap 'sleep 0.2; touch saved; exit' TERM; sleep 600 & touch ready; wait) & wait"
+        running = asyncio.create_task(run(worktree, script))
+        await eventually((worktree.path / "ready").exists)
+        running.cancel()
+        await asyncio.wait([running])
+        assert (worktree.path / "saved").exists()
+
+
+async def test_processes_die_with_their_supervisor(shop: Path) -> None:
+    """When the supervisor is killed, so is a process that has left its session."""
+    async with task(shop) as worktree:
+        running = asyncio.create_task(run(worktree, "setsid sleep 600 & touch ready; wait"))
+        await eventually((worktree.path / "ready").exists)
+        children = [child for child in psutil.Process().children() if child.status() != psutil.STATUS_ZOMBIE]
+        supervisor = next(child for child in children if "--block-sigterm" in child.cmdline())
+        _bubblewrap, _entry, *programs = supervisor.children(recursive=True)
+        supervisor.kill()
+        await running
+        await eventually(lambda: not any(program.is_running() for program in programs))
+
+
+async def test_a_failed_start_is_no_failed_check(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The queue pauses if bubblewrap fails, but not for a check that imitates it."""
+    checker = await open_checker(shop, check="echo bwrap: no permission; kill -9 0")
+    assert (await checker.try_once("main", "")).has_failed
+    monkeypatch.setattr(bubblewrap, "ISOLATION", ("--broken",))
+    with pytest.raises(MergeQueuePaused, match="the sandbox cannot start: bwrap"):
+        await checker.try_once("main", "")
+
+
+async def test_a_switch_discards_what_was_built(shop: Path) -> None:
+    """No pass, build cache or package from the sandbox is used after it was switched off."""
+    for sandbox in (True, False):
+        checker = await open_checker(shop, sandbox=sandbox, check="mkdir target && touch target/CACHEDIR.TAG")
+        assert not await checker.find_pass("main")
+        assert not (await checker.try_once("main", "")).has_failed
+        async with task(shop, sandbox=sandbox) as worktree:
+            assert await run(worktree, "mkdir node_modules; echo work >> a") == ""
+    assert (worktree.path / "a").read_text() == "old\nwork\nwork\n"
+
+
+async def test_an_earlier_process_stops_checking_outside(shop: Path) -> None:
+    """A `review --web` that started before the sandbox was switched on runs no check without it."""
+    checker = await open_checker(shop, sandbox=False, check="true")
+    remember_sandbox(shop, is_on=True)
+    with pytest.raises(MergeQueuePaused, match="switched on"):
+        await checker.try_once("main", "")
+
+
+async def test_large_caches_are_emptied(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Caches over the limit are emptied once no worktree uses them, and the setup then fills them again."""
+    monkeypatch.setattr(caches, "CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr(caches, "MEASURE_EVERY_S", 0)
+    worktrees = await open_worktrees(shop, setup="echo package >> ~/.cache/x", check="cat ~/.cache/x")
+    for _ in range(2):
+        assert (await worktrees.run_check("main")).output == "package"
+        async with worktrees.scratch("main"):
+            worktrees.sandbox_caches.trim()
+            assert worktrees.sandbox_caches.folder.exists()
+        worktrees.sandbox_caches.trim()
+        assert not worktrees.sandbox_caches.folder.exists()
+
+
+def test_unusable_paths_are_refused(shop: Path) -> None:
+    """An entry that is relative, missing or too wide is an error that names the setting."""
+    problems = {"data": "relative", "~/no": "not exist", "/": "as a whole", "~": "change", "~/shop/.git/refs": "change"}
+    for path, problem in problems.items():
+        with pytest.raises(SettingsError, match=f"sandbox_write .*{problem}"):
+            read_user_mounts(Project(target="main", sandbox_write=(path,)), shop)
