@@ -82,9 +82,9 @@ class GitView(NamedTuple):
         for path, text in contents.items():
             path.write_bytes(os.fsencode(f"{text}\n"))
         indexes = [self._worktree_dir / index.name for index in self.git_dir.glob("*index*")]
-        for name in (*COPIED_FILES, *indexes):
+        for file in (*map(Path, COPIED_FILES), *indexes):
             with suppress(FileNotFoundError, NotADirectoryError):
-                shutil.copy2(self.common_dir / name, folder / name)  # git needs the time of an index
+                shutil.copy2(self.common_dir / file, folder / file)  # git needs the time of an index
 
 
 def _format_config(listing: str) -> str:
