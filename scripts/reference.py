@@ -111,7 +111,10 @@ SHARED_RULES = (
 CALLERS = {
     "no token": ("another user, or a client on another machine or behind a proxy", None),
     "hook token": ("the owner's agents, using the `hook-token` file; valid only for hooks and MCP", Identity()),
-    "task token": ("a program run by a worker; valid only for its task, over JSON-RPC or HTTP", Identity(task="t-1")),
+    "task token": (
+        "a program run by a worker; valid only for [its task](sandbox.md#the-task-token)",
+        Identity(task="t-1"),
+    ),
     "viewer": ("a member with the role `viewer`, and their agents", Identity("viewer", "ada")),
     "agent": ("a member's agent or worker, or the owner's processes that send no token", Identity("agent", "ada")),
     "phone": ("a browser that has signed in with `claudebench open --phone`", Identity("operator", is_phone=True)),

@@ -29,6 +29,15 @@ TASK_COMMANDS = frozenset({
     "member.get_own",
 })  # fmt: skip
 """What the token of a task can run, for that task only. The worker ends the task, after it has checked the work."""
+TASK_TOOLS = frozenset({"session.next_task", "session.finish_task", "session.comment_task"})
+"""What it can run over MCP only."""
+TASK_HOOKS = frozenset({
+    "hook.session_start", "hook.user_prompt", "hook.pre_tool", "hook.permission_request", "hook.post_tool",
+    "hook.todo_write", "hook.todo_change", "hook.file_changed", "hook.config_change", "hook.take_instructions",
+    "hook.event", "hook.idle", "hook.stop", "hook.subagent_end", "hook.session_end", "usage.report",
+})  # fmt: skip
+"""What it can run through hook events only."""
+TASK_RIGHTS = TASK_COMMANDS | TASK_TOOLS | TASK_HOOKS
 OWNER = "owner"
 """The name that is shown and typed for the owner, who has no member name."""
 EVERYBODY = "all"
@@ -48,8 +57,9 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         address: the client's address, or '' for the owner's processes on the server's machine.
         workspaces: the only ones that it may use, the default first. Empty for all.
         is_phone: it has only the rights `read` and `answer` of its role.
-        task: the only task that it may use, with `TASK_COMMANDS`, while the task has this `epoch`.
+        task: the only task that it may use, with `TASK_RIGHTS`, while the task has this `epoch`.
         session: the agent session whose process has sent a user's token. The role is then `agent`.
+        worktree: the directory in which the worker runs the program of `task`, if it has named one.
     """
 
     role: Role = "agent"
@@ -61,6 +71,12 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     task: str = ""
     epoch: int = 0
     session: str = ""
+    worktree: str = ""
+
+    @property
+    def attempt(self) -> str:
+        """A name for the attempt of a task token, which is unique on the server."""
+        return f"{self.workspaces[0]}:{self.task}:{self.epoch}"
 
     @property
     def is_guest(self) -> bool:
@@ -81,8 +97,12 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
 
     def check_right(self, command: str, right: Right) -> None:
         """Raise Unauthorized unless the caller has the right that a command needs."""
-        if self.task and command not in TASK_COMMANDS:
+        if self.task and command not in TASK_RIGHTS:
             raise Unauthorized(f"this token is for the task {self.task} only, so it cannot run {command}")
+        self.check_role(command, right)
+
+    def check_role(self, command: str, right: Right) -> None:
+        """Raise Unauthorized unless the caller's role, and its device, have the right that a command needs."""
         if self.has_right(right):
             return
         if self.role in ROLES[right]:
@@ -130,8 +150,11 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     def name_host(self, address: str) -> str:
         """Return a name for the caller's machine: `alice@laptop` for a member, and `address` for the owner.
 
-        A member's address would not identify a machine, because it can be shared or belong to a proxy.
+        A member's address would not identify a machine, because it can be shared or belong to a proxy. A task
+        counts as a machine of its own, so that its paths lead neither to the server's disk nor to others' leases.
         """
+        if self.task:
+            return f"{self.task}@{self.workspaces[0]}"
         return f"{self.member}@{self.machine}" if self.member else address
 
     def name_author(self, instance: str) -> str:
@@ -140,7 +163,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         No instance can pass for a user: `operator` is reserved, and a member's name here contains a space.
         """
         if instance or self.role == "agent":
-            instance = instance or "anonymous"
+            instance = instance or ("worker" if self.task else "anonymous")
             return f"{self.member}/{instance}" if self.member and "/" not in instance else instance
         return f"{self.member} ({self.role})" if self.member else "operator"
 

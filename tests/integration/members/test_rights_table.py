@@ -206,7 +206,7 @@ TRANSPORTS: dict[str, tuple[Callable[[Credentials, Team], Awaitable[set[str]]], 
 """How to try each transport, and the commands that it has."""
 ONLY_ON = {
     "hook token": {"mcp", "hooks"},
-    "task token": {"jsonrpc", "batch", "http"},
+    "task token": {"jsonrpc", "batch", "http", "mcp", "hooks"},
     **dict.fromkeys(("viewer", "phone"), TRANSPORTS.keys() - {"stored batch"}),  # they cannot create one
 }
 
@@ -218,6 +218,8 @@ async def test_the_table_is_true(people: Team, callers: dict[str, Credentials], 
 
     for kind, allowed in ALLOWED.items():
         expected = allowed & commands if transport in ONLY_ON.get(kind, TRANSPORTS) else set()
+        if kind == "task token" and transport not in {"mcp", "hooks"}:
+            expected -= {*commands_of("mcp"), *commands_of("hooks")}
         assert await attempt(callers[kind], people) & commands == expected, kind
 
 

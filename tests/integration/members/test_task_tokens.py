@@ -29,7 +29,7 @@ async def _claim(team: Team, member: TeamMember) -> RawClient:
 
 
 async def test_the_token_reaches_nothing_but_its_task(team: Team) -> None:
-    """Other tasks, other commands, other workspaces, streams, pages, tools and sign-ins are refused."""
+    """Other tasks, other commands, other workspaces, streams, pages and sign-ins are refused."""
     program = await _claim(team, await team.add("ada"))
 
     for client, method, params in (
@@ -46,10 +46,7 @@ async def test_the_token_reaches_nothing_but_its_task(team: Team) -> None:
             await client.call(method, **params)
     for path in ("/events", "/metrics", "/tasks/t-2", "/"):
         assert (await program.get(path)).status == 401
-    for path in ("/session", "/mcp"):
-        assert (
-            b"about the task t-1 only" in (await program.post(path, b'{"jsonrpc":"2.0","id":1,"method":"ping"}')).body
-        )
+    assert (await program.post("/session", b"{}")).status == 401
     await program.call("task.report", id="t-1", progress=0.5)
     assert (await program.call("task.get", id="t-1"))["progress"]["share"] == 0.5
 

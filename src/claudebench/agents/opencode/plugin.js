@@ -20,11 +20,15 @@ const NEED_SERVER = ["SessionStart", "UserPromptSubmit", "PreToolUse"]
 // The background service of version 2 keeps the environment of its first client, and runs the sessions of all others.
 const INHERITED = process.argv.includes("--service") ? {} : process.env
 const VARIABLES = { CLAUDEBENCH_TASK: INHERITED.CLAUDEBENCH_TASK ?? "", TRACEPARENT: INHERITED.TRACEPARENT ?? "" }
+const { CLAUDEBENCH_IN_SANDBOX, CLAUDEBENCH_TOKEN } = process.env // in a sandbox, the task token is the only credential
+if (CLAUDEBENCH_IN_SANDBOX) Object.assign(VARIABLES, { CLAUDEBENCH_IN_SANDBOX, CLAUDEBENCH_TOKEN })
+const IS_REMOTE = Boolean(TOKEN_FILE || CLAUDEBENCH_IN_SANDBOX) // the server cannot see this process
 
 // Sends an event to the server and returns the reply. The server can hold the reply for `waitS` seconds, but must
 // answer /ping meanwhile. `controller` aborts the request.
 async function post(body, waitS, controller) {
   const headers = { "content-type": "application/json", "claudebench-pids": String(process.pid) }
+  if (CLAUDEBENCH_IN_SANDBOX) headers.authorization = `Bearer ${CLAUDEBENCH_TOKEN}`
   if (waitS) headers["claudebench-wait"] = String(waitS)
   if (VARIABLES.CLAUDEBENCH_TASK) headers["claudebench-task"] = VARIABLES.CLAUDEBENCH_TASK
   if (VARIABLES.TRACEPARENT) headers.traceparent = VARIABLES.TRACEPARENT
@@ -106,7 +110,8 @@ function connect(directory, closeDialog) {
     // A request to our MCP server names only its session, so the server must find the call by that id.
     const call = { tool_name: tool, tool_input: input, tool_use_id: tool.startsWith("claudebench_") ? ownId : id }
     const reply = await hold("PreToolUse", session, call, APPROVAL_WAIT_S).catch((error) => {
-      if (!IS_REQUIRED || READING_TOOLS.includes(tool)) return {}
+      const mayRunUnchecked = !IS_REQUIRED || READING_TOOLS.includes(tool)
+      if (mayRunUnchecked && !CLAUDEBENCH_IN_SANDBOX) return {}
       const problem = `The ClaudeBench server does not answer (${error.message}), so nothing checks this call.`
       throw new Error(`${problem} Ask the user to type: claudebench doctor`)
     })
@@ -195,7 +200,7 @@ async function server({ client, directory }) {
 
     "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
       // Its MCP requests name no session. Without an id, a server on another machine finds the call by its process.
-      Object.assign(args, await bench.beforeTool(sessionID, callID, tool, args, TOKEN_FILE ? "" : sessionID))
+      Object.assign(args, await bench.beforeTool(sessionID, callID, tool, args, IS_REMOTE ? "" : sessionID))
     },
 
     "tool.execute.after": async ({ tool, sessionID, callID, args }, output) => {

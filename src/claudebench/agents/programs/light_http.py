@@ -70,7 +70,9 @@ def post(
     """
     scheme, _, rest = url.partition("://")
     host, _, path = rest.partition("/")
-    if token_file:
+    if SANDBOX_VARIABLE in os.environ:  # no token file is visible there
+        headers = {**headers, "Authorization": f"Bearer {os.environ.get('CLAUDEBENCH_TOKEN', '')}"}
+    elif token_file:
         headers = {**headers, "Authorization": f"Bearer {_read_token(token_file)}"}
     if scheme == "https":
         return _post_encrypted(host, f"/{path}", body, headers, timeout_s, token_file=token_file, begin_wait=begin_wait)
@@ -301,6 +303,8 @@ def session_headers(agent: str) -> dict[str, str]:
 
 def workspace_header(url: str, token_file: str) -> dict[str, str]:
     """Return the workspace of the working directory, for a server that cannot find it itself."""
+    if SANDBOX_VARIABLE in os.environ:  # the task token names it
+        return {}
     if is_local(url) and not token_file:  # with a token, a local port can be a tunnel to another machine
         return {}
     from claudebench.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import sys
 
-from claudebench.agents.programs.light_http import CUT_OFF
+from claudebench.agents.programs.light_http import CUT_OFF, SANDBOX_VARIABLE
 from claudebench.agents.programs.server_start import ELSEWHERE, MOVED, ServerStarter
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.machine.data_dir import default_data_dir
@@ -23,6 +23,7 @@ CALL_EVENTS = ("PreToolUse", "BeforeTool", "PreSkillShellCommand", None)
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 CONTEXT_FIELDS = {"opencode": "context", "copilot": "additionalContext"}  # these show the user only denials
 TOO_LARGE = "This call is too large to be checked. Split it into smaller ones."
+IN_SANDBOX = "ClaudeBench cannot be reached, so this call did not run. Repeat it. If that keeps failing, end your turn."
 SILENT = "does not answer"
 REPEAT = "A proxy ended this call before it was decided. Repeat exactly this call; a question about it stays open."
 
@@ -58,6 +59,8 @@ class Outage:
         """Return why the call in an event must not run, or ''."""
         if event.get("hook_event_name") not in CALL_EVENTS:
             return ""
+        if SANDBOX_VARIABLE in os.environ and self._problem != CUT_OFF:  # a halt cannot be seen from there
+            return IN_SANDBOX
         if is_reading(agent, event) and not self._halt_reason:
             return ""
         if self._problem == CUT_OFF:

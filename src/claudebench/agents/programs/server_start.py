@@ -22,7 +22,7 @@ import os
 import sys
 from time import sleep, time
 
-from claudebench.agents.programs.light_http import is_local
+from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, is_local
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.machine.data_dir import default_data_dir
 
@@ -216,6 +216,8 @@ class ServerStarter:
 
     def find_obstacle(self, url: str = "") -> str:
         """Return why no automatic start is permitted, or ''."""
+        if SANDBOX_VARIABLE in os.environ:
+            return ELSEWHERE
         if url and not is_local(url) and not self.serves(url):
             return ELSEWHERE
         if not self.read(REMEMBERED).get("automatic"):

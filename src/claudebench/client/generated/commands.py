@@ -1139,9 +1139,11 @@ class TaskCommands(CommandGroup):
             retryDelayMs=retry_delay_ms, retryDelayMaxMs=retry_delay_max_ms, timeoutMs=timeout_ms,
         )
 
-    def create_token(self, id: str, epoch: int, **options: Unpack[CallOptions]) -> TaskToken:
-        """Return a token that can only read one task and report on it, as long as this attempt lasts."""
-        return self._run("task.create_token", TaskToken, options, id=id, epoch=epoch)
+    def create_token(
+        self, id: str, epoch: int, *, worktree: str | None = None, **options: Unpack[CallOptions],
+    ) -> TaskToken:
+        """Return a token that serves only one task and its agent, as long as this attempt lasts."""
+        return self._run("task.create_token", TaskToken, options, id=id, epoch=epoch, worktree=worktree)
 
     def delete(self, id: str, **options: Unpack[CallOptions]) -> TaskDeleteResult:
         """Delete a task that no instance holds."""

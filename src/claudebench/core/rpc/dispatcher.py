@@ -14,11 +14,12 @@ import structlog
 from msgspec.structs import replace
 
 from claudebench.core.resilience.policy import PolicyCall
+from claudebench.core.rpc import task_scope
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
-from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unauthorized, Unavailable
+from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
 from claudebench.identity import ROLES, member_of
 from claudebench.machine.build import RESTART, was_replaced
 
@@ -73,8 +74,8 @@ class Dispatcher:
         """
         bound = self.registry.find(name, caller.transport)
         who = caller.identity
-        if who.member or "/" in caller.metadata.instance_id:
-            caller = replace(caller, metadata=_with_full_instance_id(caller.metadata, who))
+        if who.member or who.task or "/" in caller.metadata.instance_id:
+            caller = _with_own_names(caller)
         command = bound.command
         metadata = caller.metadata
         turn = caller.turn  # the call's place in the order of its batch; None outside a batch
@@ -88,7 +89,7 @@ class Dispatcher:
             code = 0
             try:
                 request = _accept(bound, params, context)
-                if who.task:
+                if who.task and is_from_client:
                     request = await self._limit_to_task(request, caller)
                 if command.policy.cache and is_from_client:
                     return await self._run_shared(bound, request, caller)
@@ -119,15 +120,11 @@ class Dispatcher:
 
     async def _limit_to_task(self, request: Any, caller: Caller) -> Any:
         """Restrict a request to the task attempt for which the caller's token was issued, or raise `Unauthorized`."""
-        who = caller.identity
-        task_id = getattr(request, "id", None) or getattr(request, "task_id", who.task)
-        if task_id != who.task:
-            raise Unauthorized(f"this token is for the task {who.task} only")
-        if hasattr(request, "epoch"):  # the script refuses a former attempt
-            return replace(request, epoch=who.epoch)
-        task, *_ = await self.dispatch("task.get", msgspec.json.encode({"id": who.task}), Caller(caller.workspace))
-        if (task.epoch, task.status) != (who.epoch, "in_progress"):
-            raise Unauthorized(f"this token was for an attempt of {who.task} that has ended")
+        request = task_scope.confine_request(request, caller)
+        is_fenced = hasattr(request, "epoch")  # its script refuses a former attempt
+        # Hooks and MCP check the attempt earlier, before they register a session.
+        if not is_fenced and caller.transport not in task_scope.SESSION_TRANSPORTS:
+            await task_scope.require_attempt(self.dispatch, caller.identity)
         return request
 
     async def _run_shared(self, bound: BoundCommand, request: Any, caller: Caller) -> CommandResult:
@@ -155,7 +152,9 @@ def _accept(bound: BoundCommand, params: bytes | msgspec.Raw, context: Context) 
     caller = context.caller
     who = context.identity
     if who.role not in ROLES[command.right] or who.is_phone or who.workspaces:
-        who.check_right(command.name, command.right)
+        if who.task and caller.transport:
+            task_scope.check_command(command.name, caller)
+        who.check_role(command.name, command.right)
         who.check_workspace(caller.workspace)
     try:
         request = bound.decode(params)
@@ -177,6 +176,13 @@ def _may_see_secrets(command: str, result: Any, who: Identity) -> bool:
         holder = result.assigned_to
         return who.may_change(result.member or "") or bool(holder and member_of(holder) == who.member)
     return command == "state.get" and who.has_right("work")
+
+
+def _with_own_names(caller: Caller) -> Caller:
+    """Return a caller whose metadata names only an instance that it may use."""
+    if caller.identity.task and caller.transport:
+        caller = task_scope.confine_caller(caller)
+    return replace(caller, metadata=_with_full_instance_id(caller.metadata, caller.identity))
 
 
 def _with_full_instance_id(fields: Fields, who: Identity) -> Fields:

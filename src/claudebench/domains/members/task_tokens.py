@@ -29,6 +29,7 @@ TASK_PREFIX = "cbt_"
 class CreateTaskToken(msgspec.Struct, forbid_unknown_fields=True):
     id: Id
     epoch: Annotated[int, Meta(ge=1, le=2**53, description="Epoch of the attempt, from the claim")]
+    worktree: Annotated[str, Meta(max_length=1024, description="The program's directory, whose guard rules apply")] = ""
 
 
 class TaskToken(msgspec.Struct):
@@ -63,7 +64,7 @@ class TaskTokens:
 
 @handler("task.create_token", right="work", changes=False)
 async def create_token(request: CreateTaskToken, context: Context, tokens: TaskTokens) -> TaskToken:
-    """Return a token that can only read one task and report on it, as long as this attempt lasts."""
+    """Return a token that serves only one task and its agent, as long as this attempt lasts."""
     caller = context.identity
     limited = Identity(
         "agent",
@@ -73,6 +74,7 @@ async def create_token(request: CreateTaskToken, context: Context, tokens: TaskT
         workspaces=(context.workspace,),
         task=request.id,
         epoch=request.epoch,
+        worktree=request.worktree,
     )
     return TaskToken(tokens.issue(limited))
 

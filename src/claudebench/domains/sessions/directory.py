@@ -21,6 +21,7 @@ import msgspec
 from claudebench.core.log.event import TraceContext
 from claudebench.core.store.origin import Origin
 from claudebench.domains.sessions.activity import ActivityWriter, ObservedHook
+from claudebench.domains.sessions.attempts import AttemptSessions
 from claudebench.domains.sessions.liveness import KnownSessions, SessionLiveness
 from claudebench.domains.sessions.processes import Process, find_agent, find_parents, is_running, read_ancestors
 from claudebench.domains.sessions.store import Session, SessionSpec, SessionStore
@@ -92,11 +93,14 @@ class SessionRegistration:
         # In progress, by session and subagent id.
         self._registrations: dict[tuple[str, str], asyncio.Task[Session]] = {}
         self._process_locks: WeakValueDictionary[Process, asyncio.Lock] = WeakValueDictionary()
+        self.attempts = AttemptSessions(self.end)
 
     async def register(self, request: SessionRequest) -> Session:
         """Register the session or the subagent that sent a request. Requests that arrive meanwhile share the result."""
         clues = request.clues
         if len(clues.session_id) > ID_MAX or len(clues.subagent_id) > ID_MAX:
+            return request.without_instance()
+        if request.who.task and self.attempts.is_full(request.who):
             return request.without_instance()
         if request.is_late:
             return await self._register(request)
@@ -205,6 +209,8 @@ class SessionRegistration:
 
     async def _assign_workspace(self, request: SessionRequest, workspace: str) -> str:
         """Return the session's stored workspace. If it has none yet, store and return `workspace`."""
+        if request.who.task:  # its token has only one
+            return workspace
         return await self._store.assign_workspace(request.clues.session_id, workspace)
 
     async def _store_session(
@@ -238,6 +244,8 @@ class SessionRegistration:
         if instance and not request.is_late:
             if process:
                 await self._liveness.watch(session, process)  # if this fails, the next request repeats it
+            if request.who.task:
+                self.attempts.add(request.who, instance)
             self._known.add(session, process)
         return session
 
@@ -271,6 +279,7 @@ class SessionDirectory:
         self._registration = SessionRegistration(store, self._known, self._liveness, server_workspace)
         self._activity = ActivityWriter(store, checkouts, on_gone=self._known.set_ended)
         self.calls = self._activity.running
+        self.attempts = self._registration.attempts
 
     async def run(self) -> None:
         """End sessions when their process ends."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from claudebench.core.checkouts import CheckoutFinder
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.rpc.dispatcher import Dispatcher
 from claudebench.domains.sessions import (
     checked_work,
     instructions,
@@ -52,5 +53,8 @@ DOMAIN = Domain(
     pattern=Pattern.CENTRALIZED,
     modules=(sessions, turns, waking, tools, reports, instructions, todos, store, task_store, checked_work),
     services=_services,
-    background=lambda server: {"sessions": server[SessionDirectory].run},
+    background=lambda server: {
+        "sessions": server[SessionDirectory].run,
+        "sessions of task tokens": lambda: server[SessionDirectory].attempts.run(server[Dispatcher].dispatch),
+    },
 )

@@ -190,7 +190,11 @@ async def finish_task(
     Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
     """
     # If a worker has started this session, only leave a report. The worker finishes the task.
-    if reported := await reports.set(context, request, _session_origin(context).actor):
+    if context.identity.task:
+        reported = await reports.set(context, request, epoch=context.identity.epoch)
+    else:
+        reported = await reports.set(context, request, _session_origin(context).actor)
+    if reported:
         return reported
     if request.outcome in WORKER_ONLY_OUTCOMES:
         raise Conflict(WORKER_ONLY_OUTCOMES[request.outcome])
@@ -263,7 +267,7 @@ def _session_origin(context: Context) -> Origin:
 
 async def _worker_task(context: Context, sessions: SessionStore) -> str:
     """Return the id of the task for which a worker has started the calling session, or ''."""
-    return await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
+    return context.identity.task or await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
 
 
 def _check_reader(to: str, context: Context) -> None:

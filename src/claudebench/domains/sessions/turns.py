@@ -72,7 +72,7 @@ async def session_start(  # noqa: PLR0917 - the services
         snapshots.prepare(context.workspace, request.cwd)  # scan now, so that the first tool call need not wait
     worker_task = task_number(request.worker_task) if request.worker_task else None
     work = await tasks.recall(context.workspace, instance, context.given_ms, worker_task)
-    if request.worker_task:
+    if request.worker_task or context.identity.task:
         work = work._replace(free=0)  # other tasks go to other agents
     is_continued = request.source in CONTINUED and work.memory
     text = describe_work(instance, work) if is_continued else join_lines(describe_tasks(instance, work))

@@ -28,8 +28,6 @@ from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_callin
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
 from claudebench.server.store import read_tokens_again
 from claudebench.server.transports.access_policy import (
-    HOOKS_PREFIX,
-    MCP_PATH,
     PROXY_HEADERS,
     AccessPolicy,
     ServerTokens,
@@ -152,8 +150,8 @@ class AccessControl:
                 _, agent_session = self._checked_senders.get(request.connection.closed, UNCHECKED)
                 if agent_session:
                     identity = replace(identity, role="agent", session=agent_session)
-        # A task token, which a worker gives to the program that it runs, is valid for commands only.
-        if identity.task and (request.method != "POST" or path in (SESSION_PATH, MCP_PATH) or HOOKS_PREFIX in path):
+        # A task token, which a worker gives to the program that it runs, opens no page, stream or browser session.
+        if identity.task and (request.method != "POST" or path == SESSION_PATH or request.is_upgrade):
             raise Unauthorized(f"this token is for commands about the task {identity.task} only")
         if has_credential:
             # A check is scheduled whenever this dict is not empty, so only the first entry schedules one.

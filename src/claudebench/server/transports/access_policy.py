@@ -95,9 +95,15 @@ class CallerAccess(msgspec.Struct, frozen=True):
         """Return clues that lead only to the caller's sessions and workspaces.
 
         A member's ids get the prefix `MEMBER/`. Slashes in an id are escaped, so that nobody can forge that prefix.
+        The ids of a task token also get its attempt as a prefix.
         """
         prefix = f"{self.identity.member}/" if self.identity.member else ""
         call = clues.tool_use_id
+        if self.identity.task:
+            prefix += f"{self.identity.attempt}:"
+            call = call or "latest"  # for agents whose calls have no id
+            # An id with `@` would register a user's terminal, under any name.
+            clues = msgspec.structs.replace(clues, session_id=clues.session_id.replace("@", "%40"))
         if not call and clues.pids and self.identity.address:  # in Gemini and OpenCode 1, a call has only its process
             call = f"{self.identity.machine} {self.identity.address} {clues.pids[0]}"
         return msgspec.structs.replace(
@@ -218,7 +224,8 @@ class AccessPolicy:
                 )
             identity = self._task_tokens.read(token) if token.startswith(TASK_PREFIX) else None
             if identity:
-                return msgspec.structs.replace(identity, address=address)
+                # With an address, the caller is remote: its process ids and paths are not used on this machine.
+                return msgspec.structs.replace(identity, address=address or "unknown")
             if _is_equal(token, tokens.operator):
                 return msgspec.structs.replace(owner_agent, role="operator")
             if self._configured_token and _is_equal(token, self._configured_token):

@@ -79,7 +79,8 @@ async def find_caller(
     """
     workspace = access.workspace
     stores_name = command in NAMING_COMMANDS
-    if (stores_name or command.startswith(SESSION_COMMANDS)) and not metadata.instance_id:
+    needs_session = stores_name or command.startswith(SESSION_COMMANDS)
+    if needs_session and not metadata.instance_id and not access.identity.task:
         session = await access.find_session(read_clues(headers))
         if stores_name and session.workspace != workspace:
             return Caller(workspace, access.identity, metadata, transport, access.address)

@@ -16,6 +16,7 @@ from claudebench.agents.adapter import HookSender
 from claudebench.agents.claude_code import adapter as claude_code
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.domains.sessions.processes import is_headless
@@ -27,7 +28,7 @@ from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpRe
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping
 
-    from claudebench.agents.adapter import Adapter, Json, SessionClues
+    from claudebench.agents.adapter import Adapter, HookCall, Json, SessionClues
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
     from claudebench.server.transports.file_watches import FileWatches
 
@@ -124,7 +125,9 @@ async def _decide(
     call = adapter.read(event, sender)
     if call is None:
         return {}
-    if call.command in WITH_WORKER_TASK:
+    if access.identity.task:
+        await _bind_to_attempt(call, access)
+    elif call.command in WITH_WORKER_TASK:
         call.params["workerTask"] = read_worker_task(headers)
     clues = _merge(adapter.identify(event), read_clues(headers))
     if call.command == "hook.permission_request" and access.is_local and "isHeadless" not in call.params:
@@ -150,6 +153,15 @@ async def _decide(
     if counted and CONFIRM_FIELD in event:
         return adapter.answer(event, outcome) | {CONFIRM_FIELD: await access.usage.wait(session.session_id, CONFIRM_S)}
     return adapter.answer(event, outcome)
+
+
+async def _bind_to_attempt(call: HookCall, access: CallerAccess) -> None:
+    """Give a hook the task in its task token. Raise Unauthorized if the attempt has ended."""
+    if call.command == "hook.session_end":  # the agent of a cancelled task still reports its end and its last tokens
+        return
+    state = await require_attempt(access.dispatcher.dispatch, access.identity)
+    if call.command in WITH_WORKER_TASK:
+        call.params["workerTask"] = access.identity.task if state == "running" else None  # a takeover has its user
 
 
 def _merge(clues: SessionClues, header_clues: SessionClues) -> SessionClues:

@@ -15,10 +15,12 @@ import msgspec
 from claudebench import __version__
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.rpc.tool_schema import input_schema
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import record_error
 from claudebench.errors import ClaudeBenchError, InvalidParams, UnknownCommand
+from claudebench.identity import TASK_TOOLS
 from claudebench.server.transports.headers import read_clues, read_metadata
 from claudebench.server.transports.http import HttpResponse, encode_json
 
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
     from claudebench.agents.adapter import SessionClues
     from claudebench.core.rpc.command import CommandSpec
+    from claudebench.domains.sessions.store import Session
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 Json = dict[str, Any]
@@ -47,6 +50,7 @@ INSTRUCTIONS = (
     "before work of more than one step, or add it with add_tasks and take it. As soon as the work is done and checked, "
     "end the task with finish_task; a question or a quick single change needs no task."
 )
+TASK_INSTRUCTIONS = "You were started for one task. As soon as the work is done and checked, end it with finish_task."
 
 
 def describe_tool(command: CommandSpec) -> Json:
@@ -221,7 +225,11 @@ async def _answer_stateless(
     """Return a method's result for a client of `REVISION`, which has no handshake."""
     match method:
         case "server/discover":
-            result = {"supportedVersions": [REVISION], "capabilities": CAPABILITIES, "instructions": INSTRUCTIONS}
+            result = {
+                "supportedVersions": [REVISION],
+                "capabilities": CAPABILITIES,
+                "instructions": _instructions(access),
+            }
         case "tools/list":
             result = await _list_tools(params, access, headers)
         case "tools/call":
@@ -243,7 +251,7 @@ async def _answer_with_handshake(
                 "protocolVersion": wanted if wanted in HANDSHAKE_REVISIONS else HANDSHAKE_REVISIONS[0],
                 "capabilities": CAPABILITIES,
                 "serverInfo": SERVER_INFO,
-                "instructions": INSTRUCTIONS,
+                "instructions": _instructions(access),
             }
         case "ping":
             return {}
@@ -255,6 +263,10 @@ async def _answer_with_handshake(
             raise _unknown_method(method)
 
 
+def _instructions(access: CallerAccess) -> str:
+    return TASK_INSTRUCTIONS if access.identity.task else INSTRUCTIONS
+
+
 def _unknown_method(method: str) -> UnknownCommand:
     return UnknownCommand(f"this server has tools only, and no method {method[:TEXT_MAX]!r}")
 
@@ -263,8 +275,17 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
     # Registers a session that sends no hooks, so that `session.list` shows that it is not guarded.
     clues = _find_clues(params.meta, headers)
     if clues.agent != "opencode":  # its process can serve many repositories, and only our plugin adds these tools
-        await access.find_session(clues)
-    return {"tools": [describe_tool(command) for command in access.dispatcher.registry.tools.values()]}
+        await _find_session(access, clues)
+    commands = access.dispatcher.registry.tools.values()
+    usable = [command for command in commands if not access.identity.task or command.name in TASK_TOOLS]
+    return {"tools": [describe_tool(command) for command in usable]}
+
+
+async def _find_session(access: CallerAccess, clues: SessionClues) -> Session:
+    """Return the calling session. Raise Unauthorized for a task token whose attempt has ended."""
+    if access.identity.task:
+        await require_attempt(access.dispatcher.dispatch, access.identity)
+    return await access.find_session(clues)
 
 
 async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
@@ -275,8 +296,8 @@ async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[b
     if isinstance(traceparent, str):
         metadata = msgspec.structs.replace(metadata, traceparent=traceparent[:TEXT_MAX])
     try:
-        session = await access.find_session(_find_clues(params.meta, headers))
-        if session.instance_id:
+        session = await _find_session(access, _find_clues(params.meta, headers))
+        if session.instance_id or access.identity.task:  # a task token cannot name its instance in a header
             metadata = msgspec.structs.replace(metadata, instance_id=session.instance_id, session_id=session.session_id)
         caller = Caller(session.workspace, access.identity, metadata, "mcp", access.address)
         arguments = envelope.EMPTY_PARAMS if bytes(params.arguments) == b"null" else params.arguments

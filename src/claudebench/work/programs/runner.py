@@ -218,7 +218,7 @@ class ProgramRunner:
         budget_watcher = None
         try:
             async with _surroundings(program, assignment, command[0], environment) as (inherited, mount_options):
-                env = await self._replace_token(job, program, {**inherited, **self.variables, **variables})
+                env = await self._replace_token(job, program, assignment, {**inherited, **self.variables, **variables})
                 env |= _task_variables(job)
                 budget_watcher = asyncio.create_task(self.budgets.watch(job, ending, limit)) if self.budgets else None
                 async with limit:
@@ -257,15 +257,18 @@ class ProgramRunner:
                 raise TaskInterrupted("the agents are halted")
             ending.is_over_budget = True
 
-    async def _replace_token(self, job: Job, program: Program, env: dict[str, str]) -> dict[str, str]:
+    async def _replace_token(
+        self, job: Job, program: Program, assignment: Assignment, env: dict[str, str]
+    ) -> dict[str, str]:
         """Return the environment with the worker's token replaced by a token for this task only."""
-        if not self.client.options()["token"]:  # the server then sees the program as the same user anyway
+        if not (assignment.sandbox or self.client.options()["token"]):  # the server sees the same user anyway
             return env
         env = {name: value for name, value in env.items() if name not in {TOKEN_VARIABLE, TOKEN_FILE_VARIABLE}}
         # After `claudebench join`, an agent has a token in its settings, and its shell may do what its tools can.
         has_member_token = program.agent and find_membership(self.client.url)
-        if not has_member_token:
-            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch)
+        if assignment.sandbox or not has_member_token:
+            place = {"worktree": str(assignment.directory)} if assignment.sandbox else {}
+            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch, **place)
             env[TOKEN_VARIABLE] = reply["token"]
         return env
 
