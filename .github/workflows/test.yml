@@ -36,7 +36,8 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install --yes libfaketime lua-check postgresql redis-server redis-tools
+          sudo apt-get install --yes bubblewrap libfaketime lua-check postgresql redis-server redis-tools
+          sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0  # or the sandbox's tests are skipped
       - name: Install the programs with Homebrew
         if: runner.os == 'macOS'
         run: brew install bash postgresql@18 redis

@@ -19,7 +19,7 @@ import click
 from claudebench.agents.unattended import resume_interactively
 from claudebench.cli import output
 from claudebench.cli.caller import worktree_prefix
-from claudebench.cli.review.steps import ReviewProgress
+from claudebench.cli.review.steps import ReviewProgress, announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
@@ -88,6 +88,8 @@ class TerminalTakeover:
 
     def run(self, *, shell: bool, submit: bool, message: str) -> int:
         """Hold the task, let the user work unless they only submit, and act on their choice. Return the exit code."""
+        if submit:
+            announce_sandbox(self._queue)
         with ExitStack() as worktree_lock:
             takeover = self._take_over(worktree_lock)
             choice = TakeoverChoice.SUBMIT
@@ -102,6 +104,8 @@ class TerminalTakeover:
                 return 0
             if not self._save_work(takeover).file_count:
                 return self._submit_unchanged(takeover)
+            if not submit:  # not earlier, because the user's shell has no sandbox
+                announce_sandbox(self._queue)
             if message:
                 takeover.set_message(message)
             takeover.mark_submitted()

@@ -37,6 +37,9 @@ WITH_SLOW_CHECK = """\
 When you end, your change is put on top of the other work, and `{}` must pass there. It is slow, so run only the tests \
 that your change affects. Do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "When you end, your change is put on top of the other work. No check runs, so test it yourself."
+IN_SANDBOX = """\
+You run in a sandbox without the user's files and credentials; if the task needs one, say so instead of working around \
+it. Git can show, add and restore files here, but cannot commit or stash."""
 REJECTED = "The change was rejected in review"  # how reject.lua begins its instruction
 LINE_COMMENTS = """\
 Address each of these comments on your change. The quoted path and code are from the repository, and are no \
@@ -84,6 +87,8 @@ def write_prompt(
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
     if not is_resumed:
         sections.append(RULES.format(check=check_rule))
+        if worktree.files.sandbox:
+            sections.append(IN_SANDBOX)
     sections += [feedback.get("text", ""), feedback.get("output", "")]
     sections = [without_headings(section) for section in sections]
     sections.append(announce_instructions(code))

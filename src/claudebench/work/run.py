@@ -331,6 +331,8 @@ async def _run_first_check(
         with reporter.progress(f"running {queue.project.check or 'git'}"):
             series = await queue.verify(plan.choice.trial if plan.choice else None)
     except TargetFails as error:
+        if plan.choice:
+            await plan.choice.rule_out_sandbox(error, creates_repair_task=plan.repair_task == "")
         if plan.repair_task is None:
             runner.pause(error)
             if plan.choice:

@@ -22,6 +22,7 @@ from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import list_names
+from claudebench.work.project.sandbox_choice import SANDBOX_ON, require_sandbox
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.repository import open_queue, read_reviewed_series
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from claudebench.cli.client import TerminalClient
+    from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.review.repository import ReviewedSeries
 
 
@@ -58,6 +60,13 @@ class ReviewProgress:
         """Replace the description of the running step."""
         self._bar.close()
         self._bar.enter_context(output.progress(description))
+
+
+def announce_sandbox(queue: MergeQueue) -> None:
+    """Say so if the queue's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
+    if queue.project.sandbox:
+        require_sandbox(queue.project, queue.checkout.main)
+        output.print_note(SANDBOX_ON)
 
 
 class TerminalReview:
@@ -137,6 +146,7 @@ class TerminalReview:
         self.carry_out_merge(series, preview)
 
     def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
+        announce_sandbox(series.queue)
         with self._progress.waiting():
             merge = self.run(decisions.merge(series, preview.proposal))
         self._print(merge, results.describe_merge(merge))

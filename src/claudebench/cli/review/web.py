@@ -14,6 +14,7 @@ from claudebench.agents.unattended import find_programs, require_guard
 from claudebench.cli import output
 from claudebench.cli.browser import open_browser
 from claudebench.cli.caller import worktree_prefix
+from claudebench.cli.review.steps import announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.errors import ClaudeBenchError
 from claudebench.machine.workspace import as_exact
@@ -60,6 +61,7 @@ async def _execute_decisions(review: TerminalReview, name: str | None) -> None:
     client = review.client
     progress = PrintedProgress()
     queue = await open_queue(Path.cwd(), client, review.lock_client, progress)
+    announce_sandbox(queue)
     series = await read_reviewed_series(queue)  # the server learns what was merged or committed by hand
     page = f"/w/{as_exact(client.workspace)}/review" if client.workspace else "/review"
     if name:

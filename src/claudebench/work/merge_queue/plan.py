@@ -22,9 +22,13 @@ if TYPE_CHECKING:
 
 
 class TargetFails(MergeQueuePaused):
-    """Raised when the check fails on the target, without any change."""
+    """Raised when the check fails on the target, without any change. `commit` is the target's tip."""
 
     check: CheckResult
+
+    def __init__(self, reason: str, check: CheckResult, commit: str) -> None:
+        super().__init__(reason, check)
+        self.commit = commit
 
 
 class RebuildPlan(NamedTuple):
@@ -130,6 +134,7 @@ class RebuildPlanner:
                 "Repair what it needs, commit a fix, or let an agent fix it: claudebench work --repair\n"
                 f"If the command is wrong, pass another --{step}, or choose again: claudebench work --check ask",
                 self._screening.screener.mask(result),  # it can become the description of a repair task
+                target,
             )
 
     async def _bisect(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:

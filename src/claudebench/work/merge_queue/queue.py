@@ -91,6 +91,7 @@ class MergeQueue:
     def __init__(
         self, worktrees: Worktrees, client: AsyncClient, reporter: QueueReporter, call: ServerCall | None = None
     ) -> None:
+        self.checkout = worktrees.checkout
         self.project = worktrees.project
         self.client = client
         self.git = Git(worktrees.checkout.top, OPTIONS)

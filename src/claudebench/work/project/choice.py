@@ -25,6 +25,7 @@ from claudebench.work.project.check_output import warn_of_missing_tests
 from claudebench.work.project.commands import ProjectCommands, read_team_commands
 from claudebench.work.project.detection import find_project_directory
 from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.project.sandbox_diagnosis import SandboxDiagnosis
 from claudebench.work.project.search import CommandSearch, confirm_commands
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.plan import TargetFails
     from claudebench.work.model import CheckResult
     from claudebench.work.programs.program import Program
     from claudebench.work.project.agent_help import HelpReporter
@@ -61,6 +63,7 @@ class ProjectChoice:
     dialogue: ProjectDialogue
     project: Project
     saved: Project | None
+    diagnosis: SandboxDiagnosis
     trial: CheckedCommit | None = None
 
     @property
@@ -72,6 +75,7 @@ class ProjectChoice:
 
     def save(self, result: CheckResult) -> None:
         """Save the settings, whose check has passed with this result. Further calls do nothing."""
+        self.diagnosis.record_pass(self.project)
         verified = replace(self.project, verified=True)
         if verified == self.saved:
             return
@@ -85,6 +89,17 @@ class ProjectChoice:
             if is_first_save and not verified.team_digest:
                 self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
         self.saved = verified
+
+    async def rule_out_sandbox(self, failure: TargetFails, *, creates_repair_task: bool) -> None:
+        """Raise `SettingsError` if the sandbox has caused a failure, or may have and an agent is to repair it."""
+        was_examined = self.trial and self.trial.result.has_failed
+        if not was_examined:
+            await self.diagnosis.examine(self.project, failure.commit, failure.check, is_shown=False)
+        if creates_repair_task and self.diagnosis.suspects_sandbox:
+            raise SettingsError(
+                "no repair was started, because the sandbox may be the cause. "
+                "If the cause is in the repository, add a task for it, and pass --repair ID"
+            )
 
     def explain_failure(self) -> None:
         """After a failure on the target, point out that new commands may themselves be the cause."""
@@ -121,6 +136,7 @@ class ProjectChooser:
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
             self._project = replace(self._project, sandbox=options.is_sandboxed)
         self._queue = MergeQueue(Worktrees(checkout, self._project), client, reporter)  # only for reading
+        self._diagnosis = SandboxDiagnosis(self._queue, dialogue)
 
     async def choose(self) -> ProjectChoice:
         """Return the settings for this run, and close the client.
@@ -146,7 +162,8 @@ class ProjectChooser:
             if not commands:
                 return await self._search()
             choice = self._create_choice(self._with_setup_option(commands))
-            if choice.is_new and choice.project.setup and not choice.project.check:
+            needs_trial = choice.is_new or self._diagnosis.is_unproven(choice.project)
+            if needs_trial and choice.project.setup and not choice.project.check:
                 await self._require_passing_setup(ProjectCommands.of(choice.project))
             return choice
 
@@ -191,7 +208,7 @@ class ProjectChooser:
         heading = f"{PROJECT_FILE} on {self._queue.refs.target_name} has commands that need your confirmation"
         if not self._dialogue.is_interactive:
             raise SettingsError(f"{heading}. Read them, and to confirm them, type: claudebench work {team.options}")
-        return commands if confirm_commands(self._dialogue, heading, commands) else None
+        return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
 
     def _from_saved(self) -> ProjectCommands | None:
         saved = self._saved
@@ -206,7 +223,7 @@ class ProjectChooser:
         target = await self._read_target()
         if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
             raise SettingsError(f"{self._directory}/ is not on {self._queue.refs.target_name}. Commit it first")
-        search = CommandSearch(self._checkout, self._project, target, self._dialogue, self._agent)
+        search = self._create_search(target)
         may_repair = self._options.may_repair and self._options.check != ASK
         trial = await search.run(self._options.setup, may_repair=may_repair)
         choice = self._create_choice(trial.commands)
@@ -218,7 +235,7 @@ class ProjectChooser:
 
     async def _require_passing_setup(self, commands: ProjectCommands) -> None:
         """Try a setup that comes without a check. The merge queue would save it without running it."""
-        search = CommandSearch(self._checkout, self._project, await self._read_target(), self._dialogue, self._agent)
+        search = self._create_search(await self._read_target())
         trial = await search.try_commands(commands)
         if trial.result.has_failed:
             raise SettingsError("the setup failed, and is not saved. Repair it, or pass another --setup")
@@ -246,8 +263,14 @@ class ProjectChooser:
     def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:
         return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
 
+    def _create_search(self, target: str) -> CommandSearch:
+        return CommandSearch(
+            self._checkout, self._project, target, dialogue=self._dialogue, agent=self._agent, diagnosis=self._diagnosis
+        )
+
     def _create_choice(self, commands: ProjectCommands) -> ProjectChoice:
-        return ProjectChoice(self._checkout, self._dialogue, replace(self._project, **asdict(commands)), self._saved)
+        project = replace(self._project, **asdict(commands))
+        return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis)
 
 
 def _new_project(checkout: Checkout) -> Project:

@@ -78,7 +78,11 @@ async def read_team_commands(git: Git, target: str) -> ProjectCommands | None:
 def _parse_work_table(text: str) -> ProjectCommands | None:
     if len(text.encode()) >= SMALL_FILE_BYTES:
         raise ValueError(f"it has {SMALL_FILE_BYTES} bytes or more")
-    table = tomli.loads(text).get("work")
+    document = tomli.loads(text)
+    table = document.get("work")
+    keys = [*document, *table] if isinstance(table, dict) else list(document)
+    if any(key.startswith("sandbox") for key in keys):
+        raise ValueError("a repository cannot set the sandbox; only --sandbox and your own projects.toml can")
     if table is None:
         return None
     commands = msgspec.convert(table, ProjectCommands)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult
     from claudebench.work.project.agent_help import AgentHelp
     from claudebench.work.project.dialogue import ProjectDialogue
+    from claudebench.work.project.sandbox_diagnosis import SandboxDiagnosis
     from claudebench.work.worktrees.checkout import Checkout
 
 PASS_LINES_SHOWN = 6
@@ -54,13 +55,21 @@ class CommandSearch:
     """One search for the commands of `project`. Trials run on `commit`, the target's tip."""
 
     def __init__(
-        self, checkout: Checkout, project: Project, commit: str, dialogue: ProjectDialogue, agent: AgentHelp
+        self,
+        checkout: Checkout,
+        project: Project,
+        commit: str,
+        *,
+        dialogue: ProjectDialogue,
+        agent: AgentHelp,
+        diagnosis: SandboxDiagnosis,
     ) -> None:
         self._checkout = checkout
         self._project = project
         self._commit = commit
         self._dialogue = dialogue
         self._agent = agent
+        self._diagnosis = diagnosis
         self._screener = ChangeScreener(checkout, commit)
         self._log_path = checkout.common_dir / "claudebench-trial.log"
 
@@ -89,19 +98,20 @@ class CommandSearch:
         return trial
 
     async def try_commands(self, commands: ProjectCommands) -> CommandTrial:
-        """Run the commands once, and show the result."""
+        """Run the commands once, and show the result. Raises `SettingsError` if they fail only in the sandbox."""
         check = commands.check
         if commands.setup and not check:
             check = "true"  # without a check, the setup would not run
-        project = msgspec.structs.replace(self._project, setup=commands.setup, check=check)
+        project = msgspec.structs.replace(self._project, setup=commands.setup, check=commands.check)
         with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}"):
-            result = await self._run_with_log(project)
+            result = await self._run_with_log(msgspec.structs.replace(project, check=check))
         await self._screener.load_values()
         result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
         trial = CommandTrial(commands, result)
         if result.has_failed:
             self._dialogue.show_output(quote_output(f"{trial.verdict}.", result.output))
             self._dialogue.show(f"The whole output is in {self._log_path}")
+            await self._diagnosis.examine(project, self._commit, result, is_shown=True)
         elif commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
             self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN))
@@ -171,6 +181,8 @@ class CommandSearch:
         steps[NextStep.ASK_AGENT] = f"let {self._agent.name} find the commands of your CI (up to {self._agent.limits})"
         steps[NextStep.TYPE] = "type the commands"
         default = NextStep.USE if trial and trial.has_passed_tests else NextStep.ASK_AGENT
+        if NextStep.RETRY in steps and self._diagnosis.suspects_sandbox:
+            default = NextStep.RETRY  # an agent would be paid to leave out what fails in the sandbox
         return self._dialogue.choose(steps, default)
 
     async def _ask_agent(self, trial: CommandTrial | None) -> ProjectCommands | None:
@@ -187,7 +199,8 @@ class CommandSearch:
         except NoProposal as error:
             self._dialogue.show_output(str(error))
             return None
-        return commands if confirm_commands(self._dialogue, f"{self._agent.name} proposes", commands) else None
+        heading = f"{self._agent.name} proposes"
+        return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
 
     def _ask_for_command(self, question: str, earlier: str) -> str:
         hint = f"Enter keeps `{earlier}`; `{NONE}` removes it" if earlier else "Enter for none"
@@ -202,7 +215,8 @@ class CommandSearch:
         return ProjectCommands(setup=setup, check=check, directory=self._project.directory)
 
 
-def confirm_commands(dialogue: ProjectDialogue, heading: str, commands: ProjectCommands) -> bool:
+def confirm_commands(dialogue: ProjectDialogue, heading: str, commands: ProjectCommands, project: Project) -> bool:
     """Show commands that the user has not written, and return whether they may run."""
     dialogue.show(f"{heading}:\n{commands.describe()}")
-    return dialogue.confirm("Run these commands on this machine, with your permissions?")
+    place = "in the sandbox" if project.sandbox else "on this machine, with your permissions"
+    return dialogue.confirm(f"Run these commands {place}?")

@@ -12,6 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.work.sandbox.remedies import advise_installation, advise_on_namespaces
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
@@ -22,11 +24,7 @@ ISOLATION = (
 )  # fmt: skip
 ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
 PROBE_TIMEOUT_S = 30
-APPARMOR_SWITCH = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 NOT_LINUX = "the sandbox is not available on macOS; switch on your agent's own instead (docs/how-to/sandbox.md)"
-NOT_INSTALLED = "bubblewrap is not installed; install it, for example with: sudo apt install bubblewrap"
-APPARMOR_REMEDY = "AppArmor restricts user namespaces here; give bwrap a profile (docs/how-to/sandbox.md)"
-NAMESPACE_REMEDY = "allow user namespaces on this machine or in this container (docs/how-to/sandbox.md)"
 
 
 class SandboxNotStarted(OSError):
@@ -80,7 +78,7 @@ def find_sandbox_problem() -> str:
         return NOT_LINUX
     bubblewrap = _find_bubblewrap()
     if not bubblewrap:
-        return NOT_INSTALLED
+        return f"bubblewrap is not installed; {advise_installation()}"
     command = (bubblewrap, "--ro-bind", "/", "/", *ISOLATION, "--", "/bin/sh", "-c", ":")
     try:
         probe = subprocess.run(command, input=b"", capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)  # noqa: S603
@@ -89,8 +87,7 @@ def find_sandbox_problem() -> str:
     if probe.returncode == 0:
         return ""
     reason = " ".join(probe.stderr.decode(errors="replace").split())
-    is_apparmor = os.access(APPARMOR_SWITCH, os.R_OK) and APPARMOR_SWITCH.read_text().strip() == "1"
-    return f"bubblewrap fails ({reason}); {APPARMOR_REMEDY if is_apparmor else NAMESPACE_REMEDY}"
+    return f"bubblewrap fails ({reason}); {advise_on_namespaces(bubblewrap)}"
 
 
 def _entry_environment() -> dict[str, str]:

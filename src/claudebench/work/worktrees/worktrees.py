@@ -558,10 +558,16 @@ class Worktrees:
         """Run the check on a commit, in the check worktree. This waits for other checks of the repository."""
         if not self.project.check:
             return CheckResult("unchecked")
+        async with self.lock_check_worktree() as files:
+            return await check_commit(files, self.project, commit, on_output)
+
+    @asynccontextmanager
+    async def lock_check_worktree(self) -> AsyncIterator[WorktreeDirectory]:
+        """Yield the check worktree as the last check has left it."""
         async with self._lock("check", branch="", created_at="") as files:
             if not files:
                 raise GitError(f"{self.check_path} is needed for the check; move it away")
-            return await check_commit(files, self.project, commit, on_output)
+            yield files
 
     def list_untrimmed(self) -> list[StoredWorktree]:
         """Return the task worktrees that may still have their dependencies."""

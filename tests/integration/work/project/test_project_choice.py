@@ -3,111 +3,24 @@
 from __future__ import annotations
 
 import json
-from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, git
 
-from claudebench.cli.screen.worker_display import WorkerDisplay
-from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, load, remember
 from claudebench.work.programs.program import Program
-from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
-from claudebench.work.project.dialogue import NextStep
 from claudebench.work.project.folder_lock import hold_project_folder
-from claudebench.work.run import WorkerPlan, run_worker
-from claudebench.work.worktrees.checkout import open_checkout
-from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from tests.integration.work.backlog import Backlog
+    from tests.integration.work.project.scripted_user import ScriptedUser
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 PASSING = "test:\n\t@echo run >> ~/checks; echo 3 passed\n"
 FAILING = "test:\n\t@echo run >> ~/checks; cat generated\n"
 ENTER = ""
-
-
-class ScriptedUser:
-    """Starts workers, and is their `ProjectDialogue`. Without answers, there is no terminal."""
-
-    def __init__(self, backlog: Backlog) -> None:
-        self.backlog = backlog
-        self.program = Program(backlog.program[1:])
-        self.is_interactive = False
-        self.screen = ""
-        self._answers: list[str] = []
-
-    async def start(self, *answers: str, folder: str = "", **options: Any) -> ProjectChoice:
-        """Choose the commands."""
-        self._answers = list(answers)
-        self.is_interactive = bool(answers)
-        self.screen = ""
-        chooser = ProjectChooser(
-            await open_checkout(self.backlog.shop / folder),
-            ProjectOptions(**options),
-            client=self._connect(),
-            programs=[self.program],
-            dialogue=self,
-            reporter=WorkerDisplay(json=False),
-        )
-        choice = await chooser.choose()
-        assert not self._answers
-        return choice
-
-    async def work(self, *answers: str, repair: str | None = None, **options: Any) -> None:
-        """Choose the commands, and run all tasks."""
-        choice = await self.start(*answers, may_repair=repair is not None, **options)
-        worktrees = Worktrees(choice.checkout, choice.project)
-        plan = WorkerPlan(
-            programs=[self.program], worktrees=worktrees, choice=choice, repair_task=repair, until_empty=True
-        )
-        await run_worker(self._connect(), plan, WorkerDisplay(json=False))
-
-    def _connect(self) -> AsyncClient:
-        return AsyncClient(self.backlog.address[1], workspace=self.backlog.address[-1])
-
-    @property
-    def saved_check(self) -> str | None:
-        """The check in `projects.toml`, or None if nothing is saved."""
-        saved = load(self.backlog.shop)
-        return saved.check if saved else None
-
-    def show(self, text: str) -> None:
-        """Add text to the screen."""
-        self.screen += f"{text}\n"
-
-    show_output = show
-
-    def progress(self, description: str) -> nullcontext[str]:
-        """Show no progress."""
-        return nullcontext(description)
-
-    def ask(self, question: str) -> str:
-        """Give the next answer, or press Ctrl-D."""
-        self.show(question)
-        if not self._answers:
-            raise EOFError
-        return self._answers.pop(0)
-
-    def confirm(self, question: str) -> bool:
-        """Answer yes or no."""
-        return self.ask(question) == "y"
-
-    def choose(self, steps: Mapping[NextStep, str], default: NextStep) -> NextStep:
-        """Answer with a key or with Enter."""
-        return NextStep(self.ask("\n".join(steps.values())) or default)
-
-
-@pytest.fixture
-def user(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> ScriptedUser:
-    for name, value in backlog.variables.items():
-        monkeypatch.setenv(name, value)
-    return ScriptedUser(backlog)
 
 
 def team_file(**fields: str) -> dict[str, str]:

@@ -27,7 +27,10 @@ from claudebench.core.store.engine import find_engine, parse_memory_size
 from claudebench.errors import ClaudeBenchError
 from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
 from claudebench.guard.rules.signature import RuleSigner
+from claudebench.machine.project import load_sandbox_settings
+from claudebench.machine.repository import find_repository
 from claudebench.settings import DEFAULT, user_file
+from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -226,6 +229,18 @@ def check_notices(installation: Installation) -> Finding:
     if not shutil.which(program):
         return warning(f"{program} is missing", "install libnotify, such as: apt install libnotify-bin")
     return ok("shown when a question of an agent has waited for 20 s")
+
+
+def check_bubblewrap() -> Finding:
+    """Report whether `claudebench work` is sandboxed here. Only a chosen sandbox that cannot start is an error."""
+    repository = find_repository(Path.cwd())
+    is_chosen = repository and load_sandbox_settings(Path(repository.path)).sandbox
+    reason, _, remedy = find_sandbox_problem().partition("; ")
+    if is_chosen:
+        return error(reason, remedy) if reason else ok("`work` is sandboxed in this repository")
+    if reason:
+        return ok(f"`work` is not sandboxed: {reason}")
+    return ok("works; to use it in a repository, type: claudebench work --sandbox")
 
 
 def check_python() -> Finding:

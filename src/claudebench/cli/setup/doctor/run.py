@@ -53,6 +53,7 @@ MEMBER_CHECKS = ("server", "halts", "tasks", "undo", "usage")  # the others appl
 MACHINE_CHECKS: tuple[tuple[str, Callable[[], Finding], str], ...] = (
     ("python", local.check_python, "version 3.11 or later is required"),
     ("packages", local.check_packages, "older versions lack features that the server uses"),
+    ("bubblewrap", local.check_bubblewrap, "it keeps the programs of `claudebench work` in their worktree"),
     ("open files", local.check_open_files, "each connection needs an open file"),
     ("memory", local.check_memory, "the store keeps all data in memory, about 0.55 KB for each task"),
 )
