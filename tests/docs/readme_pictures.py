@@ -43,7 +43,7 @@ SHOP = (
     "git init -q; git add .; git commit -qm 'Open the shop'",
     "claudebench init",
     "claudebench budget set --task 3usd --day 40usd",
-    "claudebench work --check 'sleep 1; python3 -m unittest' --until-empty",
+    "claudebench work --no-sandbox --check 'sleep 1; python3 -m unittest' --until-empty",
     "mkdir notes",
     *(write(name, "mine") for name in (".env", "notes/ideas.md", "notes/suppliers.md")),
 )

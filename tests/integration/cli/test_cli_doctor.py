@@ -31,7 +31,8 @@ FAILED = 1
 USAGE = 2
 NAMES = [
     "settings", "rules", "data dir", "token", "data", "lock", "disk", "sizes", "port", "notices", "server", "halts",
-    "tasks", "undo", "usage", "store", "durability", "clock", "python", "packages", "open files", "memory",
+    "tasks", "undo", "usage", "store", "durability", "clock", "python", "packages", "bubblewrap",
+    "open files", "memory",
 ]  # fmt: skip
 NOWHERE = "http://127.0.0.1:1"
 AGENTS = {agent.program for agent in AGENTS_BY_NAME.values()}  # developers may have some of them

@@ -71,7 +71,8 @@ class WatchedShop:
     async def work(self, *options: str, check: str = ENDLESS_CHECK, stdout: str = "") -> AsyncIterator[Terminal]:
         """Run `claudebench work` on a terminal. `stdout` is a redirection in the notation of the shell."""
         program = ("--", "sh", str(self._agent), "{description}")
-        work = (sys.executable, "-m", "claudebench", "work", "--check", check, *self._address, *options, *program)
+        arguments = (*self._address, *options, *program)
+        work = (sys.executable, "-m", "claudebench", "work", "--no-sandbox", "--check", check, *arguments)
         command = ("sh", "-c", f"exec {shlex.join(work)} {stdout}")
         async with open_terminal(command, self._environment, self._top, columns=COLUMNS, rows=ROWS) as terminal:
             yield terminal

@@ -18,7 +18,7 @@ from claudebench.work.prompts import (
 )
 
 TASK = {"id": "t-2", "text": "Add a docstring", "metadata": {}, "dependencies": []}
-WORKTREE: Any = SimpleNamespace(is_new=True, base="0" * 40, stale_manifests=[], state=RoundState())
+WORKTREE: Any = SimpleNamespace(is_new=True, base="0" * 40, stale_manifests=[], state=RoundState(), sandbox=None)
 CHANGE = ChangeRecord(id="0" * 12)
 
 
@@ -31,6 +31,13 @@ def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
 
     assert ("`make test`" in new, "`make test`" in resumed) == (True, False)
     assert all("markers are still in it" in each and each.endswith(SUMMARY) for each in (new, resumed))
+
+
+def test_only_a_sandboxed_agent_reads_about_the_sandbox() -> None:
+    """Without it, git can commit and the user's files are there."""
+    confined: Any = SimpleNamespace(**vars(WORKTREE) | {"sandbox": object()})
+    assert "sandbox" in write_prompt(TASK, CHANGE, confined, "", CommitStyle(), code="c0de")
+    assert "sandbox" not in write_prompt(TASK, CHANGE, WORKTREE, "", CommitStyle(), code="c0de")
 
 
 def test_a_part_reads_the_task_that_was_split() -> None:

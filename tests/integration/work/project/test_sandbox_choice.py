@@ -31,7 +31,7 @@ def set_line(line: str) -> None:
 
 @needs_sandbox
 @pytest.mark.parametrize(("answer", "is_on"), [("", True), ("n", False)])
-async def test_the_offer_is_made_once(user: ScriptedUser, backlog: Backlog, answer: str, is_on: bool) -> None:
+async def test_the_offer_is_made_once(user: ScriptedUser, backlog: Backlog, answer: str, *, is_on: bool) -> None:
     """It needs a terminal, and its answer is saved before any commands are."""
     assert choose_sandbox(backlog.shop, user, option=None) is None
     assert not projects_file().exists()
