@@ -65,7 +65,11 @@ class Terminal:
     async def has_shown(self, pattern: str) -> None:
         """Wait for a pattern in the output of a program that moves the cursor instead of printing spaces."""
         wanted = re.compile("".join(pattern.split()))
-        await eventually(lambda: wanted.search("".join(SEQUENCE.sub("", self.output).split())))
+        try:
+            await eventually(lambda: wanted.search("".join(SEQUENCE.sub("", self.output).split())))
+        except AssertionError as failure:
+            failure.add_note(" ".join(SEQUENCE.sub(" ", self.output).split())[-1500:])
+            raise
 
     async def press(self, keys: str) -> None:
         """Press keys and wait until the program has reacted. The earlier output is forgotten."""

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.agents.setup.json_settings import Json
 
 READABLE = "hooks.json hooks skills/[!.]* prompts rules agents plugins/cache"  # Codex writes skills/.system
-KEYS = r"CODEX_(API_KEY|ACCESS_TOKEN)|OPENAI_API_KEY"
+KEYS = r"CODEX_(API_KEY|ACCESS_TOKEN|REFRESH_TOKEN_URL_OVERRIDE)|OPENAI_API_KEY"
 KEYRING = (
     'its login is in the keyring, which the sandbox cannot reach; set cli_auth_credentials_store = "file" '
     "in its config.toml, and run: codex login"
@@ -57,7 +57,7 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
         ],
         hooks=[read_json(folder / "hooks.json"), config.get("hooks"), config.get("notify")],
         conversations=folder / "sessions",
-        login=LoginFile(login),
+        login=LoginFile(login, locks=("auth.lock",)),
         variables={**keys, "CODEX_HOME": str(folder)},
         login_problem=KEYRING if uses_keyring and "openai" in providers and not keys else "",
     )

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from claudebench.agents.gemini.settings import AGENT
 from claudebench.agents.sandbox.needs import (
     GOOGLE_KEY_FILE,
-    LoginFile,
     SandboxNeeds,
     find_paths,
     is_switched_on,
@@ -28,7 +27,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 READABLE = "skills commands agents hooks policies extensions"
-STATE = "google_accounts.json installation_id trustedFolders.json state.json"
+# Gemini keeps its refresh token when it refreshes, so the user's login stays valid and a plain copy is enough.
+STATE = "oauth_creds.json google_accounts.json installation_id trustedFolders.json state.json"
 KEYS = r"GEMINI_(API_KEY|CLI_CUSTOM_HEADERS)"
 VERTEX_KEYS = rf"GOOGLE_API_KEY|GOOGLE_CLOUD_ACCESS_TOKEN|{GOOGLE_KEY_FILE}"
 KEYRING = (
@@ -62,7 +62,6 @@ def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
         readable=[*find_paths(folder, READABLE), home / ".agents/skills"],
         hooks=settings.get("hooks"),
         conversations=folder / "tmp",
-        login=LoginFile(login),
         # Gemini's own sandbox is a container, which cannot start in ours.
         variables={**drop_secrets(defaults, kept=()), **keys, "GEMINI_SANDBOX": "false"},
         login_problem=KEYRING if lacks_login else "",

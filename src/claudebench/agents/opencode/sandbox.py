@@ -47,7 +47,7 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
     data = Path(os.environ.get("XDG_DATA_HOME") or home / ".local/share", "opencode")
     state = Path(os.environ.get("XDG_STATE_HOME") or home / ".local/state", "opencode")
     cache = home / ".cache/opencode"  # it has the code of plugins
-    configs = {file: _read_config(file) for file in _find_configs(folder)}
+    configs = {file: _read_config(file) for file in _find_configs(folder, home)}
     text = json.dumps(list(configs.values()))
     named_files = re.findall(r"\{file:([^}]+)}", text)
     named_files += [name for config in configs.values() for name in config.get("instructions", ())]
@@ -55,14 +55,15 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
     database = data / (os.environ.get("OPENCODE_DB") or DATABASE)
     conversations = data / "conversations"
     return SandboxNeeds(
-        folders=[folder, data, state, cache, home / ".opencode"],
+        folders=[folder, data, state, cache],
+        sealed=[home / ".opencode"],
         settings={file: json.dumps(config) for file, config in configs.items()},
         state={file: read_text(file) for file in find_paths(folder, "package*.json") + find_paths(state, "model.json")},
         instructions=[folder / "AGENTS.md", home / ".claude/CLAUDE.md"],
         readable=[
             *find_paths(folder, READABLE),
             *find_paths(cache, CACHED),
-            *find_paths(home, ".agents/skills .claude/skills .opencode/bin"),
+            *find_paths(home, ".agents/skills .claude/skills .opencode"),
             *(folder / Path(name).expanduser() for name in named_files),
         ],
         hooks=[config.get("plugin") or config.get("plugins") for config in configs.values()],
@@ -78,8 +79,9 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
     )
 
 
-def _find_configs(folder: Path) -> list[Path]:
+def _find_configs(folder: Path, home: Path) -> list[Path]:
     files = find_paths(folder, "config.json opencode.json opencode.jsonc")
+    files += find_paths(home / ".opencode", "opencode.json opencode.jsonc")
     named = Path(os.environ.get("OPENCODE_CONFIG", ""))
     return [*files, named] if named.is_absolute() else files
 

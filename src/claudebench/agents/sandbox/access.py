@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import TYPE_CHECKING
 
 from claudebench.agents.programs.light_http import SANDBOX_VARIABLE
@@ -15,7 +16,7 @@ from claudebench.work.files import erase
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from claudebench.agents.sandbox.needs import LoginFile, SandboxNeeds
 
@@ -40,8 +41,11 @@ def provide_access(needs: SandboxNeeds, scratch: Path, conversations: Path) -> I
         cleanup.callback(erase, scratch)
         if needs.prepare_conversations:
             needs.prepare_conversations(conversations)
+        folders = {target: Path(mkdtemp(dir=scratch)) for target in (*needs.folders, *needs.sealed)}
+        for path, text in needs.state.items():
+            (folders[path.parent] / path.name).write_text(text, encoding="utf-8")
         mounts = [
-            *_create_folders(needs, scratch),
+            *(Mount(folder, target, is_writable=target in needs.folders) for target, folder in folders.items()),
             *mount_user_files(needs),
             *_write_settings(needs, scratch),
             Mount(conversations, needs.conversations, is_writable=True),
@@ -51,18 +55,8 @@ def provide_access(needs: SandboxNeeds, scratch: Path, conversations: Path) -> I
             mounts.append(Mount(key_file, key_file))
         access = SandboxAccess(mounts, {**needs.variables, SANDBOX_VARIABLE: "1"})
         if needs.login and needs.login.path.is_file():
-            access += cleanup.enter_context(_share_login(needs.login))
+            access += cleanup.enter_context(_share_login(needs.login, folders))
         yield access
-
-
-def _create_folders(needs: SandboxNeeds, scratch: Path) -> Iterator[Mount]:
-    for number, target in enumerate(needs.folders):
-        folder = scratch / f"folder-{number}"
-        folder.mkdir(PRIVATE_FOLDER)
-        for path, text in needs.state.items():
-            if path.parent == target:
-                (folder / path.name).write_text(text, encoding="utf-8")
-        yield Mount(folder, target, is_writable=True)
 
 
 def _write_settings(needs: SandboxNeeds, scratch: Path) -> Iterator[Mount]:
@@ -73,12 +67,15 @@ def _write_settings(needs: SandboxNeeds, scratch: Path) -> Iterator[Mount]:
 
 
 @contextmanager
-def _share_login(login: LoginFile) -> Iterator[SandboxAccess]:
+def _share_login(login: LoginFile, folders: Mapping[Path, Path]) -> Iterator[SandboxAccess]:
+    """Mount the folder of a login's copy. Agents rename a new file over it, which fails if it is mounted alone."""
     shared = SharedLogin(login, create_login_folder(login.path))
+    target = login.path.with_name("login")
+    variables = {}
+    if login.folder_variable:
+        variables[login.folder_variable] = str(target)
+    else:
+        for name in (login.path.name, *login.locks):
+            (folders[login.path.parent] / name).symlink_to(target / name)
     with shared.in_use():
-        if login.folder_variable:
-            target = login.path.with_name("login")
-            mount = Mount(shared.copy.parent, target, is_writable=True)
-            yield SandboxAccess([mount], {login.folder_variable: str(target)})
-        else:
-            yield SandboxAccess([Mount(shared.copy, login.path, is_writable=True)])
+        yield SandboxAccess([Mount(shared.copy.parent, target, is_writable=True)], variables)

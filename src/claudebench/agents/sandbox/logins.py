@@ -35,7 +35,7 @@ TIME_MAX_MS = 2**53
 BACKUP_SUFFIX = ".before-sandbox"
 REFRESHED_FIELDS = frozenset({
     "accessToken", "refreshToken", "expiresAt", "refreshTokenExpiresAt",  # Claude Code
-    "access_token", "refresh_token", "id_token", "last_refresh", "expiry_date",  # Codex and Gemini
+    "access_token", "refresh_token", "id_token", "last_refresh",  # Codex
     "access", "refresh", "expires",  # OpenCode
 })  # fmt: skip
 _TEXT_FORMS = (
@@ -122,19 +122,11 @@ class SharedLogin:
         return {}
 
     def _write_copy(self, content: Json) -> None:
-        if self._login.folder_variable:
-            if self.copy.is_dir():
-                erase(self.copy)
-            staged = self._folder / "staged.json"
-            _replace(staged, content)
-            staged.replace(self.copy)
-            return
-        # Sandboxes have mounted the file alone. They cannot replace it with a link, and would not see a new file.
-        self.copy.touch()
-        self.copy.chmod(PRIVATE_FILE)
-        with self.copy.open("r+") as file:
-            file.write(json.dumps(content))
-            file.truncate()
+        staged = self._folder / "staged.json"  # where no sandbox can plant a link
+        _replace(staged, content)
+        if self.copy.is_dir():
+            erase(self.copy)
+        staged.replace(self.copy)
 
 
 def _merge_tokens(original: Json, base: Json, copy: Json) -> Json:

@@ -29,12 +29,14 @@ class LoginFile(NamedTuple):
     Args:
         path: the user's file.
         part: the only top-level key that the sandbox gets, or '' for all.
-        folder_variable: the variable that moves the file, for an agent that needs to lock and rename in its folder.
+        folder_variable: the variable that moves the file, for an agent that refuses a link in its place.
+        locks: the names of the files beside it that the agent locks during a refresh.
     """
 
     path: Path
     part: str = ""
     folder_variable: str = ""
+    locks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,7 @@ class SandboxNeeds:
 
     Args:
         folders: the agent's folders. Each run begins with empty ones, so it cannot leave settings for the next run.
+        sealed: other folders from which it loads settings. They are read-only, and empty unless `readable`.
         settings: the texts of read-only files: the user's settings, without other programs' secrets.
         state: the texts of files in `folders` that the agent rewrites. Its changes are discarded.
         instructions: files such as CLAUDE.md. They and their `@imports` are readable.
@@ -50,12 +53,13 @@ class SandboxNeeds:
         hooks: the parts of the settings that name the user's scripts, which are readable too.
         conversations: the folder of transcripts. It has only this task's, and outlasts the worktree.
         prepare_conversations: receives the real location of that folder before each run.
-        login: the login that is shared with the user.
+        login: the login that is shared with the user. Without a `folder_variable`, it lies in one of `folders`.
         variables: the agent's own keys, and other variables that it needs.
         login_problem: why the agent could not log in, and what to do, or ''.
     """
 
     folders: Sequence[Path]
+    sealed: Sequence[Path] = ()
     settings: Mapping[Path, str]
     state: Mapping[Path, str] = field(default_factory=dict)
     instructions: Sequence[Path]

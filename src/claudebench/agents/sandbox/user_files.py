@@ -23,7 +23,7 @@ PATHS_MAX = 500
 SEARCHED_FOLDERS_MAX = 2_000  # below each readable folder
 UNSEARCHED_FOLDERS = {"node_modules", ".git", ".venv"}
 SCRIPT_SUFFIXES = {".sh", ".bash", ".py", ".js", ".mjs", ".cjs", ".ts", ".rb", ".pl"}
-ALWAYS_READABLE = ("/usr", "/bin", "/sbin", "/lib", "/etc", "/opt", "/dev", "/proc")
+ALWAYS_READABLE = ("/usr", "/bin", "/sbin", "/lib", "/etc", "/opt", "/proc")
 _IMPORT = re.compile(r"(?<!\S)@(\S*[\w-])")
 _CODE = re.compile(r"(?s)```.*?```|`[^`\n]*`")
 
@@ -39,7 +39,8 @@ def mount_user_files(needs: SandboxNeeds) -> list[Mount]:
         readable = [*ALWAYS_READABLE, *(other.target for other in mounts)]
         is_readable = any(map(mount.target.is_relative_to, readable))
         is_too_wide = any(folder.is_relative_to(mount.source) for folder in private_folders)
-        if os.access(mount.source, os.R_OK) and not is_readable and not is_too_wide:
+        is_ordinary = os.access(mount.source, os.R_OK) and (mount.source.is_file() or mount.source.is_dir())
+        if is_ordinary and not is_readable and not is_too_wide:
             mounts.append(mount)
             candidates += _mount_link_targets(mount)
     return mounts
