@@ -138,7 +138,7 @@ class TerminalTakeover:
             return TakeoverChoice.KEEP
         has_resumed = not shell and self._open_conversation(takeover)
         if not has_resumed:
-            if takeover.worktree.sandbox:
+            if takeover.worktree.files.sandbox:
                 output.print_note(UNCONFINED_SHELL)
             if takeover.worktree.files.sandbox:
                 output.print_note("The shell has no sandbox: what the agent wrote or installed runs with your rights.")
@@ -165,7 +165,7 @@ class TerminalTakeover:
 
     def _run_agent(self, takeover: hold.TaskTakeover, program: Program) -> int:
         """Run an agent in this terminal, and return its exit code."""
-        sandbox = takeover.worktree.sandbox
+        sandbox = takeover.worktree.files.sandbox
         place = " in the sandbox" if sandbox else ""
         output.print_note(f"Opening the conversation with {program.name}{place}. Exit it when you are done.")
         environment = takeover.worktree.environment
