@@ -87,7 +87,7 @@ def write_prompt(
         sections.append(f"The installed dependencies may be older than {manifests}. Install them before you test.")
     if not is_resumed:
         sections.append(RULES.format(check=check_rule))
-        if worktree.sandbox:
+        if worktree.files.sandbox:
             sections.append(IN_SANDBOX)
     sections += [feedback.get("text", ""), feedback.get("output", "")]
     sections = [without_headings(section) for section in sections]

@@ -57,7 +57,7 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
         ],
         hooks=[read_json(folder / "hooks.json"), config.get("hooks"), config.get("notify")],
         conversations=folder / "sessions",
-        login=LoginFile(login, locks=("auth.lock",)),
+        login=LoginFile(login),
         variables={**keys, "CODEX_HOME": str(folder)},
         login_problem=KEYRING if uses_keyring and "openai" in providers and not keys else "",
     )

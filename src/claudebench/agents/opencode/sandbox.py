@@ -58,7 +58,10 @@ def find_needs(home: Path, command: Sequence[str]) -> SandboxNeeds:
         folders=[folder, data, state, cache],
         sealed=[home / ".opencode"],
         settings={file: json.dumps(config) for file, config in configs.items()},
-        state={file: read_text(file) for file in find_paths(folder, "package*.json") + find_paths(state, "model.json")},
+        state={
+            **{file: read_text(file) for file in find_paths(folder, "package*.json") + find_paths(state, "model.json")},
+            home / ".opencode/.gitignore": "",  # version 1 fails if it cannot create this file
+        },
         instructions=[folder / "AGENTS.md", home / ".claude/CLAUDE.md"],
         readable=[
             *find_paths(folder, READABLE),

@@ -75,7 +75,6 @@ def _share_login(login: LoginFile, folders: Mapping[Path, Path]) -> Iterator[San
     if login.folder_variable:
         variables[login.folder_variable] = str(target)
     else:
-        for name in (login.path.name, *login.locks):
-            (folders[login.path.parent] / name).symlink_to(target / name)
+        (folders[login.path.parent] / login.path.name).symlink_to(target / login.path.name)
     with shared.in_use():
         yield SandboxAccess([Mount(shared.copy.parent, target, is_writable=True)], variables)

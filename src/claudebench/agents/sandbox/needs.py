@@ -30,13 +30,11 @@ class LoginFile(NamedTuple):
         path: the user's file.
         part: the only top-level key that the sandbox gets, or '' for all.
         folder_variable: the variable that moves the file, for an agent that refuses a link in its place.
-        locks: the names of the files beside it that the agent locks during a refresh.
     """
 
     path: Path
     part: str = ""
     folder_variable: str = ""
-    locks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +45,7 @@ class SandboxNeeds:
         folders: the agent's folders. Each run begins with empty ones, so it cannot leave settings for the next run.
         sealed: other folders from which it loads settings. They are read-only, and empty unless `readable`.
         settings: the texts of read-only files: the user's settings, without other programs' secrets.
-        state: the texts of files in `folders` that the agent rewrites. Its changes are discarded.
+        state: the texts of the files with which those folders begin. The agent's changes are discarded.
         instructions: files such as CLAUDE.md. They and their `@imports` are readable.
         readable: other files and folders of the user, such as skills.
         hooks: the parts of the settings that name the user's scripts, which are readable too.

@@ -36,7 +36,7 @@ def mount_user_files(needs: SandboxNeeds) -> list[Mount]:
     private_folders = [folder.resolve() for folder in (Path.home(), *needs.folders)]
     mounts: list[Mount] = []
     for mount in islice(candidates, PATHS_MAX):  # the list grows during the loop
-        readable = [*ALWAYS_READABLE, *(other.target for other in mounts)]
+        readable = [*map(Path, ALWAYS_READABLE), *(other.target for other in mounts)]
         is_readable = any(map(mount.target.is_relative_to, readable))
         is_too_wide = any(folder.is_relative_to(mount.source) for folder in private_folders)
         is_ordinary = os.access(mount.source, os.R_OK) and (mount.source.is_file() or mount.source.is_dir())
