@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.backup import archive
+from claudebench.backup.access import AccessReset, RemovedMember, read_members, write_tokens
 from claudebench.backup.folders import find_leftovers, sync_folder, temporary_folder
 from claudebench.backup.record_copy import (
     RECORD_FILE,
@@ -70,12 +71,17 @@ AT_FDCWD = -100
 
 
 class RestoreResult(msgspec.Struct, rename="camel"):
-    """The result of a restore. `movedTo` is the new path of the previous data directory."""
+    """The result of a restore. `movedTo` is the new path of the previous data directory.
+
+    `newTokens` names the token files that have a new token. `removedMembers` have no access until they are added again.
+    """
 
     data_dir: str
     made_at: str
     version: str
     moved_to: str = ""
+    new_tokens: list[str] = []
+    removed_members: list[RemovedMember] = []
 
 
 async def restore(
@@ -108,8 +114,14 @@ async def restore(
         _check_manifest(manifest, settings)  # the file may have changed since
         await asyncio.to_thread(_check_parts, new_dir)
         await _check_targets_empty(new_dir, settings)
+        new_tokens = write_tokens(new_dir, target.path, manifest.made_at)
+        access = AccessReset()
+        # For a server with an external store, an embedded one in its directory is out of date.
+        if manifest.store.kind == "rdb" and (target.path / APPEND_ONLY).exists():
+            with temporary_folder(target.path.parent, _temporary_prefix(target.path)) as scratch:
+                access.current_members = await read_members(target.path, scratch)
         async with AsyncExitStack() as undo:
-            await _build_data_dir(new_dir, manifest, settings, undo)
+            await _build_data_dir(new_dir, manifest, settings, access, undo)
             try:
                 if (target.path / "store.lock").exists():
                     await stop_orphan(target.path)
@@ -118,7 +130,8 @@ async def restore(
                     raise
             moved_to = _exchange(new_dir, target)
             undo.pop_all()  # success: keep the external rows and keys
-    return RestoreResult(str(target.path), manifest.made_at, manifest.version, moved_to)
+    removed = [member for _, member in sorted(access.removed.items())]
+    return RestoreResult(str(target.path), manifest.made_at, manifest.version, moved_to, new_tokens, removed)
 
 
 def _check_unused(target: DataDir, *, force: bool) -> None:
@@ -196,22 +209,24 @@ async def _check_targets_empty(new_dir: Path, settings: Settings) -> None:
             await check_empty(connection)
 
 
-async def _build_data_dir(new_dir: Path, manifest: BackupManifest, settings: Settings, undo: AsyncExitStack) -> None:
+async def _build_data_dir(
+    new_dir: Path, manifest: BackupManifest, settings: Settings, access: AccessReset, undo: AsyncExitStack
+) -> None:
     """Turn an unpacked backup into a data directory, and fill the external store and database if there are any."""
     if manifest.store.kind == "rdb":
         convert_to_aof(new_dir / SNAPSHOT_FILE, new_dir, APPEND_ONLY, MANIFEST)
-        await _load_store(new_dir, keys=None)
+        await _load_store(new_dir, access, keys=None)
     else:
         (new_dir / ENGINE_FILE).unlink(missing_ok=True)
         if not settings.redis_url:
-            await _load_store(new_dir, new_dir / KEYS_FILE)
-    await _restore_external(new_dir, settings, undo)
+            await _load_store(new_dir, access, new_dir / KEYS_FILE)
+    await _restore_external(new_dir, settings, access, undo)
     for name in (*LOCAL_FILES, KEYS_FILE, ROWS_FILE):
         (new_dir / name).unlink(missing_ok=True)
     sync_folder(new_dir)
 
 
-async def _restore_external(new_dir: Path, settings: Settings, undo: AsyncExitStack) -> None:
+async def _restore_external(new_dir: Path, settings: Settings, access: AccessReset, undo: AsyncExitStack) -> None:
     """Fill the external database and store. `undo` removes the data again if a later step fails."""
     if settings.database_url and (new_dir / ROWS_FILE).exists():
         await restore_rows(settings.database_url, new_dir / ROWS_FILE)
@@ -219,7 +234,7 @@ async def _restore_external(new_dir: Path, settings: Settings, undo: AsyncExitSt
     if settings.redis_url:
         address = StoreAddress.from_url(settings.redis_url)
         async with open_connection(address) as connection:
-            await restore_keys(connection, new_dir / KEYS_FILE)
+            await restore_keys(connection, new_dir / KEYS_FILE, access.apply)
         undo.push_async_callback(_undo_keys, address)
 
 
@@ -244,7 +259,7 @@ async def _undo_keys(address: StoreAddress) -> None:
         ) from error
 
 
-async def _load_store(new_dir: Path, keys: Path | None) -> None:
+async def _load_store(new_dir: Path, access: AccessReset, keys: Path | None) -> None:
     """Run a temporary embedded store on the new directory, to check its data and prepare it for a server.
 
     `keys` is a file of dumped keys to load first. Event deliveries are left paused, so that the restored server does
@@ -259,7 +274,9 @@ async def _load_store(new_dir: Path, keys: Path | None) -> None:
         try:
             async with open_connection(StoreAddress(socket=str(store.socket_path))) as connection:
                 if keys:
-                    await restore_keys(connection, keys)
+                    await restore_keys(connection, keys, access.apply)
+                else:
+                    await access.apply(connection)
                 await read_schema_version(connection)
                 await connection.command("FUNCTION", "FLUSH")  # do not trust code from a snapshot
                 await pause_restored(connection)

@@ -19,10 +19,12 @@ from claudebench.core.store.schema_version import NO_WORKSPACE, OLDEST_VERSION, 
 from claudebench.errors import ClaudeBenchError, Internal, InvalidBackup, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Awaitable, Callable, Iterator
     from pathlib import Path
 
     from claudebench.core.store.connection import Connection
+
+    PrepareStore = Callable[[Connection], Awaitable[None]]
 
 SNAPSHOT_FILE = "store.rdb"
 KEYS_FILE = "store.keys"
@@ -190,15 +192,17 @@ async def check_empty(connection: Connection) -> None:
         raise InvalidBackup(f"the store at {connection.address} is in use; restore the backup into an empty store")
 
 
-async def restore_keys(connection: Connection, source: Path) -> int:
+async def restore_keys(connection: Connection, source: Path, prepare: PrepareStore) -> int:
     """Restore dumped keys into an empty store; return their number. An interrupted restore can be repeated.
+
+    `prepare` can change the restored data before any server can start on it.
 
     Raises:
         InvalidBackup: the store is in use, or cannot read the keys of another engine. No key remains.
     """
     await check_empty(connection)
     try:
-        return await _restore_keys(connection, source)
+        return await _restore_keys(connection, source, prepare)
     except BaseException:
         with suppress(ClaudeBenchError):  # remaining keys are marked by RESTORING, and the next restore deletes them
             await delete_keys(connection)
@@ -216,7 +220,7 @@ async def delete_keys(connection: Connection) -> None:
     await connection.command("DEL", _FORMAT_KEY)
 
 
-async def _restore_keys(connection: Connection, source: Path) -> int:
+async def _restore_keys(connection: Connection, source: Path, prepare: PrepareStore) -> int:
     """Replace the store's ClaudeBench keys by those in `source`, pause event deliveries, and return the key count.
 
     Until the last step, the schema version is `RESTORING`, so that no server starts on partial data.
@@ -238,6 +242,7 @@ async def _restore_keys(connection: Connection, source: Path) -> int:
         raise InvalidBackup(f"{source.name} has no schema version")
     await pause_restored(connection)
     await forget_writers(connection)
+    await prepare(connection)
     await _restore_key(connection, format_key)  # last, since it replaces RESTORING
     return count + 1
 

@@ -213,9 +213,10 @@ class App:
     def signing_key(self, member: str) -> bytes:
         """Return the key that signs for a member, or with '' for the owner. It changes with each of their tokens."""
         registered = self.services[Members].by_name.get(member) if self.ready else None
-        if not self.tokens or (member and not registered):
+        if not self.ready or not self.tokens or (member and not registered):
             return secrets.token_bytes()  # a random key, so that no signature is valid
-        return self.tokens.secret(self.settings) + (registered.token_hash.encode() if registered else b"")
+        salt = self.services[Members].salt
+        return self.tokens.secret(self.settings) + salt + (registered.token_hash.encode() if registered else b"")
 
     @property
     def paused_reason(self) -> str:

@@ -246,7 +246,8 @@ class RequestRouter:
         if path in STREAM_PATHS and not _is_page(request):
             raise _upgrade_required(path, request.method)
         if request.method == "DELETE" and path == SESSION_PATH:
-            return self._access_control.log_out(request.headers)
+            self._ready_app()
+            return await self._access_control.log_out(request)
         if request.method not in READ_METHODS:
             raise _not_allowed(path, "GET, HEAD" if path in GET_PATHS else "POST")
         if path == "/health" and request.query == b"live":

@@ -109,8 +109,8 @@ async def test_a_backup_under_load_has_every_acknowledged_task(server: Server, t
     await restore_backup(tmp_path / "b", tmp_path / "other")
     async with serve(tmp_path / "other") as other:
         found = await snapshot(other)
-        assert other.operator_token == server.operator_token
-        assert (other.data_dir / "hook-token").read_text() == (server.data_dir / "hook-token").read_text()
+        assert other.operator_token != server.operator_token
+        assert (other.data_dir / "hook-token").read_text() != (server.data_dir / "hook-token").read_text()
     assert created <= {f"t-{n}" for n in found.tasks}
     assert completed <= {f"t-{n}" for n, row in found.tasks.items() if row.status == "completed"}
 

@@ -24,12 +24,14 @@ from claudebench.cli.setup.background import replacing_data
 from claudebench.core.telemetry.secret_names import mask_url
 from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import ClaudeBenchError, SettingsError
+from claudebench.machine.workspace import EXACT
 from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
     from pathlib import Path
 
+    from claudebench.backup.restore import RestoreResult
     from claudebench.settings import Settings
 
 T = TypeVar("T")
@@ -107,16 +109,40 @@ def restore_backup(file: Path, force: bool, trust: bool, json: bool, **locations
     if json:
         output.print_json(msgspec.to_builtins(result))
         return
-    output.print_fields({name: value for name, value in msgspec.to_builtins(result).items() if value})
+    fields = msgspec.to_builtins(result)
+    output.print_fields({name: fields[name] for name in ("dataDir", "madeAt", "version", "movedTo") if fields[name]})
     output.print_note(
         "webhooks, subscribers and schedules are paused, so that they repeat nothing that the original has sent; "
         "start them with: claudebench event delivery resume"
     )
-    output.print_note("members have the tokens that they had at the backup, also those whom you have removed since")
+    _print_access(result)
     if settings.data_dir != load().data_dir:
         variable = f"CLAUDEBENCH_DATA_DIR={shlex.quote(result.data_dir)}"
         output.print_note(f"other commands use {load().data_dir} until you type: export {variable}")
     output.print_note(f"start the server with: claudebench up {_start_options(result.data_dir, settings)}")
+
+
+def _print_access(result: RestoreResult) -> None:
+    """Print who has lost access through a restore, and the commands that let them back in."""
+    output.print_note("browsers and phones are signed out; sign in with: claudebench open")
+    if result.new_tokens:
+        output.print_note(
+            f"the backup's tokens may have been revoked, so {result.data_dir} has a new "
+            f"{' and '.join(result.new_tokens)}; replace your copies on other machines and servers. "
+            "If your agents here use a token, update them with: claudebench init"
+        )
+    if result.removed_members:
+        output.print_note(
+            "these members have no access, because it may have been revoked. Once the server runs, add those who "
+            "still belong, check their rights, and send each the printed line for joining. Their tasks are kept:"
+        )
+    for member in result.removed_members:
+        words = [member.name, "--role", member.role]
+        for workspace in member.workspaces:
+            words += ["--workspace", workspace + EXACT]
+        if member.url:
+            words += ["--public-url", member.url]
+        output.print_note(f"  claudebench member add {output.format_cell(shlex.join(words))}")
 
 
 def _start_options(data_dir: str, settings: Settings) -> str:

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from claudebench.machine.member_token import MemberToken
 
 MEMBERS = LuaScript(__package__, "members")
-SCRIPTS = (MEMBERS,)
+SIGN_INS = LuaScript(__package__, "sign_ins")
+SCRIPTS = (MEMBERS, SIGN_INS)
 TOPIC = "members"
 READ_EVERY_S = 1.0
 MemberRole = Literal["viewer", "member", "operator"]
@@ -60,6 +61,9 @@ class Members:
 
     `hosts` has the host names of their URLs. The hosts of removed members stay, so that their requests still reach the
     token check, which reports the removal.
+
+    `sign_ins` has the ids of all users' browser sessions that were not ended, including the owner's. `salt` is part of
+    every signing key, and changes with each restore.
     """
 
     connection: Connection
@@ -68,6 +72,8 @@ class Members:
     by_name: dict[str, StoredMember] = field(default_factory=dict)
     own_machine: str = ""
     hosts: set[str] = field(default_factory=set)
+    sign_ins: set[str] = field(default_factory=set)
+    salt: bytes = b""
     _stored: dict[str, bytes] = field(default_factory=dict)
     _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -116,6 +122,17 @@ class Members:
             await self.halts.poll()
         return unconfirmed
 
+    async def change_sign_in(self, step: Literal["start", "end"], user: Identity, session_id: str) -> None:
+        """Start or end a browser session on all servers.
+
+        Raises:
+            ClaudeBenchError: the store did not reply.
+        """
+        device = "phone" if user.is_phone else "browser"  # a week of browser sessions must not displace a phone
+        await self.connection.run(SIGN_INS, NO_WORKSPACE, step, f"{user.member}/{device}", session_id, confirm=True)
+        await self.refresh()
+        await self.servers.confirm(TOPIC)
+
     async def start(self) -> None:
         """Read the members before the first request, and again when another server reports a change."""
         self.servers.handle(TOPIC, self._confirm)
@@ -137,7 +154,9 @@ class Members:
     async def _run(self, step: str, *arguments: str | bytes) -> None:
         """Run a step of the script `members`, and update this server's copy from the reply."""
         async with self._reading:  # an earlier reply must not be applied after a later one
-            stored = await self.connection.run(MEMBERS, NO_WORKSPACE, step, *arguments, confirm=step != "read")
+            reply = await self.connection.run(MEMBERS, NO_WORKSPACE, step, *arguments, confirm=step != "read")
+            stored, sign_ins, self.salt = reply
+            self.sign_ins = set(b" ".join(sign_ins).decode().split())
             self.by_name = {member.name: member for member in map(_decode, stored)}
             self._stored = dict(zip(self.by_name, stored, strict=True))
             self.own_machine = name_machine(platform.node()) if stored else ""

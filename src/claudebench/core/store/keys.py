@@ -611,6 +611,13 @@ KEYS: dict[str, Key] = {
             "list",
             "Global. SHA-256 hashes of unused sign-in codes from `claudebench open`. At most 100.",
         ),
+        Key(
+            "signins",
+            "sign_ins",
+            "hash",
+            "Global. Browser sessions that were not ended: `member/browser` or `member/phone` -> the newest 50 ids.",
+        ),
+        Key("salt", "salt", "string", "Global. Part of the key that signs task tokens and cookies. A restore sets it."),
         Key("serverage", "servers_age", "zset", "Global. When each `servers` entry expires."),
         Key(
             "between",

@@ -25,7 +25,7 @@ from claudebench.identity import ROLES
 from claudebench.machine.member_token import prove_token
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
-from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name
+from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name, read_cookies, session_id
 from claudebench.server.store import read_tokens_again
 from claudebench.server.transports.access_policy import (
     PROXY_HEADERS,
@@ -55,7 +55,7 @@ class AccessControl:
     def __init__(self, app: App) -> None:
         self._app = app
         self._policy = AccessPolicy(app.settings, self._read_tokens, TaskTokens(app.signing_key))
-        self._browser_sessions = BrowserSessions(self._session_secret)
+        self._browser_sessions = BrowserSessions(self._session_secret, self._is_signed_in)
         self._proxies = read_networks(app.settings.trusted_proxies)
         self._tokens_read_s = monotonic()
         # Both dicts identify a connection by its `closed` future.
@@ -242,6 +242,7 @@ class AccessControl:
             error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)
             return sign_in_pages.refused_page(request.headers, "This link has been used or has expired.")
+        await self._app.services[Members].change_sign_in("start", session.identity, session_id(session.cookie))
         headers = request.headers
         origin = f"https://{request.headers[b'host'].decode('latin-1')}"
         is_https = headers.get(b"x-forwarded-proto") == b"https" or self._public_url() == origin
@@ -250,14 +251,21 @@ class AccessControl:
     def _public_url(self) -> str:
         return (self._app.settings.advertise or self._app.services[Members].public_url).rstrip("/")
 
-    def log_out(self, headers: dict[bytes, bytes]) -> HttpResponse:
-        """Delete the cookie of the browser."""
+    async def log_out(self, request: HttpRequest) -> HttpResponse:
+        """End the browser's session on all servers, and delete its cookie."""
+        headers = request.headers
+        for cookie in set(read_cookies(headers)):
+            if identity := self._browser_sessions.read_identity(cookie, _direct_user(request)):
+                await self._app.services[Members].change_sign_in("end", identity, session_id(cookie))
         return HttpResponse(200, b"{}", ((b"set-cookie", f"{cookie_name(headers)}=; Path=/; Max-Age=0".encode()),))
 
     def record_denied(self, error: ClaudeBenchError, kind: str, request: HttpRequest) -> None:
         """Record a refused request as a security event. `kind` is what was wrong: `host`, `origin` or `token`."""
         if self._app.security_events:
             self._app.security_events.record_denied_request(error, kind, request.address, request.path)
+
+    def _is_signed_in(self, session: str) -> bool:
+        return session in self._app.services[Members].sign_ins
 
     def _session_secret(self, name: str) -> bytes:
         """Return the key that signs a user's browser sessions. A new token ends them."""

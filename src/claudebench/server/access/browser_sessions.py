@@ -8,7 +8,7 @@ can read that.
 
 Codes, cookies and session keys are signatures with the tokens of the server and of the member. They are valid for all
 servers with the same tokens, and end when one of these tokens changes. The store has the hashes of unused codes, so
-each works once in a fleet.
+each works once in a fleet. It also lists the sessions that were not ended, and only their cookies are valid.
 """
 
 from __future__ import annotations
@@ -40,16 +40,21 @@ class BrowserSession(NamedTuple):
     cookie: str
     key: str
     valid_s: int
+    identity: Identity
 
 
 class BrowserSessions:
     """Issues and verifies login codes and cookies, both of the form `member.expiry.user.identity.nonce.signature`.
 
-    `secret` returns the key that signs for a member, or with '' for the owner. `clock` returns seconds.
+    `secret` returns the key that signs for a member, or with '' for the owner. `is_active` returns whether the
+    session with an id is still listed. `clock` returns seconds.
     """
 
-    def __init__(self, secret: Callable[[str], bytes], clock: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self, secret: Callable[[str], bytes], is_active: Callable[[str], bool], clock: Callable[[], float] = time.time
+    ) -> None:
         self._secret_for = secret
+        self._is_active = is_active
         self._clock = clock
 
     def create_code(self, user: int | None, identity: Identity) -> str:
@@ -66,7 +71,7 @@ class BrowserSessions:
         valid_s = PHONE_SESSION_S if identity.is_phone else SESSION_S
         _member, _expires, owner, *_ = code.split(".")
         cookie = self._issue("cookie", valid_s, user if owner else None, identity)
-        return BrowserSession(cookie, self._sign("key", cookie), valid_s)
+        return BrowserSession(cookie, self._sign("key", cookie), valid_s, identity)
 
     def find_identity(self, headers: dict[bytes, bytes], user: int | None, *, is_read: bool) -> Identity | None:
         """Return the identity of the session of a request, or None if there is no session or also a token.
@@ -74,15 +79,11 @@ class BrowserSessions:
         Browsers send cookies with requests that other pages cause. They add the Origin header to changes and
         WebSockets, which `AccessPolicy` compares with the Host header.
         """
-        cookies = headers.get(b"cookie")
-        if cookies is None or b"authorization" in headers or not (is_read or b"origin" in headers):
+        if b"authorization" in headers or not (is_read or b"origin" in headers):
             return None
-        name = cookie_name(headers)
-        for pair in cookies.decode("latin-1").split(";"):
-            key, _, cookie = pair.strip().partition("=")
-            if key != name:
-                continue
-            if identity := self.read_identity(cookie, user):
+        for cookie in read_cookies(headers):
+            identity = self.read_identity(cookie, user)
+            if identity and self._is_active(session_id(cookie)):
                 has_key = hmac.compare_digest(headers.get(KEY_HEADER, b""), self._sign("key", cookie).encode())
                 keeps_role = is_read or has_key or identity.role == "viewer"
                 return identity if keeps_role else msgspec.structs.replace(identity, role="agent")
@@ -109,6 +110,19 @@ class BrowserSessions:
     def _sign(self, purpose: str, content: str) -> str:
         member, _, _ = content.partition(".")
         return hmac.digest(self._secret_for(member), f"{purpose} {content}".encode(), "sha256").hex()
+
+
+def read_cookies(headers: dict[bytes, bytes]) -> list[str]:
+    """Return a request's unverified session cookies. A page on another port can add some with the same name."""
+    start = f"{cookie_name(headers)}="
+    pairs = map(str.strip, headers.get(b"cookie", b"").decode("latin-1").split(";"))
+    return [pair.removeprefix(start) for pair in pairs if pair.startswith(start)]
+
+
+def session_id(cookie: str) -> str:
+    """Return the id of a verified cookie's session, which is its nonce."""
+    *_, nonce, _signature = cookie.split(".")
+    return nonce
 
 
 def cookie_name(headers: dict[bytes, bytes]) -> str:

@@ -38,7 +38,7 @@ class Fixture:
     def __init__(self) -> None:
         self.key = b"token"
         self.clock = Clock()
-        self.sessions = BrowserSessions(lambda _: self.key, self.clock)
+        self.sessions = BrowserSessions(lambda _: self.key, lambda _: True, self.clock)
 
     def start(self, code: str, user: int | None) -> BrowserSession:
         """Return the session of a valid code."""

@@ -2,10 +2,11 @@
 --
 -- flags  allow-oom
 -- uses  refuse
--- KEYS  people haltevents
+-- KEYS  people haltevents signins salt
 -- ARGV  step name member last_read event
--- Returns {member, ...} (JSON). `step` is 'read', 'add', 'replace' or 'remove'. 'replace' fails unless the stored
--- member equals `last_read`. The event is stored with the events of halts, until servers have written it to the logs.
+-- Returns {{member (JSON), ...}, {ids of browser sessions, ...}, salt}. `step` is 'read', 'add', 'replace' or 'remove'.
+-- 'replace' fails unless the stored member equals `last_read`. The event is stored with the events of halts, until
+-- servers have written it to the logs.
 local MEMBERS_MAX = 1000
 if step ~= 'read' then
   local stored = redis.call('HGET', k_people, name)
@@ -19,6 +20,7 @@ if step ~= 'read' then
     return refuse(CONFLICT, 'the member was changed at the same time; try again')
   end
   if step == 'remove' then redis.call('HDEL', k_people, name) else redis.call('HSET', k_people, name, member) end
+  redis.call('HDEL', k_signins, name .. '/browser', name .. '/phone')
   redis.call('RPUSH', k_haltevents, event)
 end
-return redis.call('HVALS', k_people)
+return {redis.call('HVALS', k_people), redis.call('HVALS', k_signins), redis.call('GET', k_salt) or ''}

@@ -25,7 +25,11 @@ addEventListener("keydown", (event) => {
 });
 
 async function signOut() {
-  await fetch("/session", { method: "DELETE" });
+  const reply = await fetch("/session", { method: "DELETE" }).catch(() => null);
+  if (!reply?.ok) {
+    alert("You are still signed in, because the server is not available. Try again.");
+    return;
+  }
   localStorage.removeItem("session-key");
   location.reload();
 }
