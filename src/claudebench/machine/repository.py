@@ -29,7 +29,7 @@ OTHER_ADDRESSES = (
     (rf"{PUBLIC_HOST.pattern}/(.*)", r"\1/\2"),
     (r"(?:dev\.azure|vs-ssh\.visualstudio)\.com/v3/([^/]+/[^/]+)/([^/]+)", r"dev.azure.com/\1/_git/\2"),
     (r"([^./]+)\.visualstudio\.com/(?:defaultcollection/)?([^/]+/_git/[^/]+)", r"dev.azure.com/\1/\2"),
-    (r"([^/]+)/scm/([^/]+/[^/]+)", r"\1/\2"),  # Bitbucket Server has /scm for HTTPS only
+    (r"(?!gitlab\.com/)([^/]+)/scm/([^/]+/[^/]+)", r"\1/\2"),  # Bitbucket Server has /scm for HTTPS only
 )
 """Patterns for the alternative addresses that hosting services offer, each with its canonical form."""
 
@@ -135,7 +135,10 @@ def _identify_origin(url: str, git_directory: str) -> str:
     authority, _, path = rest.partition("/")
     # As for git, evil.example is the host of https://evil.example#@github.com and of https://evil.example/../github.com
     authority = re.split(r"[#?\\]", authority)[0]
-    _user, _, host_and_port = authority.rpartition("@")
+    user, _, host_and_port = authority.rpartition("@")
+    # Git also connects to evil.example for ssh://evil.example%2f@github.com and ssh://[evil.example]@github.com
+    if not scheme.lower().startswith("http") and re.search(r"\[|%2f|%5b", user, re.IGNORECASE):
+        host_and_port = authority
     host = re.sub(r":\d*\Z", "", host_and_port)
     address = (host + os.path.normpath(f"/{path.lstrip('/')}")).lower()  # no large host distinguishes paths by case
     return address.removesuffix(".git").rstrip("/")

@@ -1,10 +1,10 @@
 """Finds a directory's workspace, which is determined by its Git repository.
 
-The name is the one in `claudebench.toml`, else it consists of the repository's name and a hash of its `origin` URL, or
-of its path if it has none. Worktrees and all clones of one origin share one workspace.
+The name is the one that the user chose, else it consists of the repository's name and a hash of its `origin` URL, or of
+its path if it has none. Worktrees and all clones of one origin share one workspace.
 
-A hostile repository could name another repository's workspace in `claudebench.toml` to read its tasks. The user's
-`workspaces.json` therefore records which repository owns each name. Any other repository needs `join_workspace`.
+A name in `claudebench.toml` is only a suggestion until the user confirms it with `join_workspace`. Even a name that is
+unknown on this machine can have tasks on a server, or get some later. The user's `workspaces.json` records the choices.
 """
 
 from __future__ import annotations
@@ -36,8 +36,6 @@ WORKSPACE_RULE = "use up to 40 lowercase letters, digits and hyphens"
 SHORT_HASH = 6
 LONG_HASH = 16
 _HASH = re.compile(r"-([0-9a-f]{6}|[0-9a-f]{16})\Z")
-RESERVED = re.compile(r"(default|setup-check)\Z|member-|.*-([0-9a-f]{6}|[0-9a-f]{16})\Z")
-"""Names that `claudebench.toml` cannot take without confirmation: the server's own, and names ending in a hash."""
 NAMES_SHOWN = 5
 EXACT = "."
 """A suffix for a workspace name in a URL. It stops the server from expanding the name as an abbreviation."""
@@ -47,7 +45,7 @@ class SavedWorkspaceNames(NamedTuple):
     """The content of `workspaces.json`. It refers to repositories and directories by `Repository.id`."""
 
     owners: dict[str, str]  # name -> the first repository that used it
-    joined: dict[str, str]  # repository -> the name that the user chose
+    joined: dict[str, str]  # repository, or a suggestion in its subdirectory -> the name that the user chose
     latest: dict[str, str]  # main directory -> its last known name, used to report a change to the user
 
 
@@ -183,6 +181,8 @@ def find_workspace_and_notes(directory: Path | str) -> WorkspaceChoice:
 def join_workspace(directory: Path | str, name: str) -> None:
     """Use a workspace for the repository of a directory from now on, whatever its `claudebench.toml` names.
 
+    If the file of a subdirectory suggests this name, the choice applies only there.
+
     Raises:
         SettingsError: the name is not valid, the directory is in no repository, or the choice cannot be saved.
     """
@@ -191,24 +191,41 @@ def join_workspace(directory: Path | str, name: str) -> None:
     repository = find_repository(directory)
     if repository is None:
         raise SettingsError(f"{directory} is in no Git repository; change to one, or set CLAUDEBENCH_WORKSPACE={name}")
+    is_nested = repository.root not in {"", os.path.dirname(repository.project_file)}
     try:
         with change_names() as names:
-            names.joined[repository.id] = name
-            names.latest[repository.without_origin.id] = name
+            if is_nested and name == find_suggested_workspace(directory):
+                names.joined[_suggestion_id(repository, name)] = name
+            else:
+                names.joined[repository.id] = name
+                names.latest[repository.without_origin.id] = name
             names.owners.setdefault(name, repository.id)
     except OSError as error:
         raise SettingsError(f"{names_file()} cannot be written: {error.strerror}") from None
 
 
+def find_suggested_workspace(directory: Path | str) -> str:
+    """Return the name that a directory's `claudebench.toml` suggests, or ''. The user may not have confirmed it."""
+    repository = find_repository(directory)
+    name, _notes = _read_project_file(repository.project_file if repository else "")
+    return name
+
+
+def _suggestion_id(repository: Repository, name: str) -> str:
+    return f"{repository.id}/{name}"
+
+
 def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     """Choose a repository's workspace, and record the repository as the owner of a new name.
 
-    The order of preference is: a workspace that the user joined, the name in `claudebench.toml`, a name with a hash.
+    The order of preference is: a workspace that the user joined, a suggested name that it owns, a name with a hash.
     """
     wanted, notes = _read_project_file(repository.project_file)
     if not wanted and not repository.root:
         return WorkspaceChoice(name="", notes=notes)
     names = read_names()
+    if _suggestion_id(repository, wanted) in names.joined:
+        return WorkspaceChoice(wanted, notes)
     # A repository may be saved under its canonical address, its origin's address as written, or its directory.
     as_written = repository._replace(identity=repository.address)
     directory_id = repository.without_origin.id
@@ -228,24 +245,19 @@ def _choose_workspace(repository: Repository) -> WorkspaceChoice:
     if wanted in {"", name}:
         return WorkspaceChoice(name, notes)
     note = (
-        f"{repository.project_file} names the workspace {wanted}, which may belong to another repository, so {name} is "
-        f"used; to join {wanted}: claudebench init --workspace {wanted}"
+        f"{repository.project_file} suggests the workspace {wanted}, but {name} is used until you confirm that this "
+        f"repository may read and change its tasks: claudebench init --workspace {wanted}"
     )
     return WorkspaceChoice(name, (*notes, note))
 
 
 def _find_free_name(repository: Repository, wanted: str, names: SavedWorkspaceNames) -> str:
-    """Return the first name that no other repository owns: `wanted` if allowed, then the short hash, then the long."""
+    """Return `wanted` if the repository owns it already, else its name with the short hash if free, else the long."""
     short = _name_with_hash(repository, SHORT_HASH)
     long = _name_with_hash(repository, LONG_HASH)
     own_ids = {repository.id, repository.without_origin.id}
-    if wanted:
-        # A workspace named `bank` would capture `--workspace bank`, which so far abbreviates `bank-1a2b3c`.
-        abbreviations = {without_hash(name) for name, owner in names.owners.items() if owner not in own_ids}
-        is_reserved = RESERVED.match(wanted) or (wanted in abbreviations and wanted not in names.owners)
-        is_allowed = wanted in {short, long} or not is_reserved
-        if is_allowed and (wanted not in names.owners or names.owners[wanted] in own_ids):
-            return wanted
+    if wanted == long or names.owners.get(wanted) in own_ids:
+        return wanted
     if short not in names.owners or names.owners[short] in own_ids:
         return short
     return long

@@ -14,6 +14,7 @@ import pytest
 
 from claudebench.agents.programs import hook_command
 from claudebench.agents.programs.light_http import post, workspace_header
+from claudebench.machine.workspace import join_workspace
 
 if TYPE_CHECKING:
     from claudebench.testing import Server
@@ -163,9 +164,9 @@ async def test_a_server_elsewhere_receives_the_workspace(tmp_path: Path, monkeyp
     """A server that cannot read the repository receives its workspace."""
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").touch()
-    (tmp_path / "claudebench.toml").write_text('workspace = "shop"')
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    join_workspace(tmp_path, "shop")
 
     assert workspace_header("https://bench.example", "") == {"claudebench-workspace": "shop"}
     assert workspace_header("http://127.0.0.1:7420", "") == {}

@@ -12,6 +12,9 @@ import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 
+from claudebench.cli.setup.init import InitOptions, _join_workspace
+from claudebench.errors import SettingsError
+from claudebench.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -22,10 +25,10 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
-def create_repository(folder: Path) -> Path:
+def create_repository(folder: Path, name: str = "shop") -> Path:
     """Create a repository whose origin no other test uses."""
     subprocess.run(["git", "init", "--quiet", str(folder)], check=True)
-    subprocess.run(["git", "remote", "add", "origin", f"git@example.com:{uuid4()}/shop"], cwd=folder, check=True)
+    subprocess.run(["git", "remote", "add", "origin", f"git@example.com:{uuid4()}/{name}"], cwd=folder, check=True)
     return folder
 
 
@@ -69,19 +72,38 @@ async def test_outside_a_repository_the_settings_name_the_workspace(tmp_path: Pa
     assert (await run_command(tmp_path, "config", "workspace")).out == "default\n"
 
 
-async def test_a_name_of_another_repository_is_reported(shared: Server, shop: Path, tmp_path: Path) -> None:
-    """A command prints once which command confirms a name that another repository uses."""
-    evil = create_repository(tmp_path / "evil")
-    for folder in (shop, evil):
-        (folder / "claudebench.toml").write_text('workspace = "shop"')
+async def test_a_clone_cannot_read_tasks_by_naming_their_workspace(shared: Server, tmp_path: Path) -> None:
+    """Whether it names the workspace before or after its first task, a clone gets only a note on how to confirm."""
+    early = create_repository(tmp_path / "early")
+    late = create_repository(tmp_path / "late")
+    for folder in (early, late):
+        (folder / "claudebench.toml").write_text('workspace = "team"')
     config = {"XDG_CONFIG_HOME": str(tmp_path / "config")}
+    await run_command(early, "task", "list", "--url", shared.url, environment=config)
+    async with shared.client(workspace="team") as client:
+        await client.call("task.create", text="PRIVATE")
 
-    allowed = await run_command(shop, "task", "list", "--url", shared.url, environment=config)
-    denied = await run_command(evil, "task", "list", "--url", shared.url, environment=config)
+    for folder in (early, late):
+        listed = await run_command(folder, "task", "list", "--url", shared.url, environment=config)
+        assert (listed.code, "PRIVATE" in listed.out) == (0, False)
+        assert listed.err.count("claudebench init --workspace team") == 1
 
-    assert (allowed.code, allowed.err, denied.code) == (0, "", 0)
-    (note,) = denied.err.splitlines()
-    assert "claudebench init --workspace shop" in note
+
+async def test_init_joins_no_clone_by_its_short_name(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`init --workspace` refuses another repository's short name, and takes a suggested name as it is."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    clone = find_workspace(create_repository(tmp_path / "clone", "crew"))
+    own = create_repository(tmp_path / "own")
+    monkeypatch.chdir(own)
+    options = InitOptions(server=shared.url)
+
+    with pytest.raises(SettingsError, match=f"--workspace {clone}"):
+        _join_workspace("crew", options)
+    (own / "claudebench.toml").write_text('workspace = "crew"')
+    _join_workspace("crew", options)
+    assert find_workspace(own) == "crew"
 
 
 async def test_an_agent_finds_the_tasks_of_its_repository(server: Server, shop: Path) -> None:

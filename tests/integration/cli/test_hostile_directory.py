@@ -12,6 +12,7 @@ import pytest
 from tests.integration.cli.test_cli import run
 from tests.integration.command_line import run_command
 
+from claudebench.machine.workspace import join_workspace
 from claudebench.testing import serve
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ async def test_up_runs_no_code_of_the_directory(repository: Path, tmp_path: Path
 
     assert ready.startswith(b"ready at ")
     assert ran(repository) == []
-    (warning,) = [line for line in errors if "claudebench.toml" in line]
+    (warning,) = [line for line in errors if "ignored in" in line]
     assert "app, port" in warning
     assert "config.toml" in warning
 
@@ -77,11 +78,13 @@ async def test_a_project_selects_the_workspace_of_commands(shared: Server, repos
     """Commands below a project use its workspace, unless an option or variable names another."""
     below = repository / "src" / "deep"
     below.mkdir(parents=True)
+    join_workspace(repository, "shop")
     url = ("--url", shared.url)
-    created = await run_command(below, "task", "create", "in the shop", *url)
-    listed = await run_command(below, "task", "list", "--workspace", "shop", *url)
-    elsewhere = await run_command(below, "task", "list", *url, CLAUDEBENCH_WORKSPACE="elsewhere")
-    checked = await run_command(below, "doctor", *url, CLAUDEBENCH_DATA_DIR=str(below / "data"))
+    config = {"XDG_CONFIG_HOME": os.environ["XDG_CONFIG_HOME"]}
+    created = await run_command(below, "task", "create", "in the shop", *url, environment=config)
+    listed = await run_command(below, "task", "list", "--workspace", "shop", *url, environment=config)
+    elsewhere = await run_command(below, "task", "list", *url, environment=config, CLAUDEBENCH_WORKSPACE="elsewhere")
+    checked = await run_command(below, "doctor", *url, environment=config, CLAUDEBENCH_DATA_DIR=str(below / "data"))
 
     assert created.code == 0
     assert "in the shop" in listed.out

@@ -6,6 +6,7 @@ import fcntl
 import os
 import subprocess
 import sys
+from hashlib import sha256
 from itertools import count
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from claudebench.errors import SettingsError
 from claudebench.machine.repository import find_root
 from claudebench.machine.workspace import (
     WorkspaceChoice,
+    change_names,
     find_workspace,
     find_workspace_and_notes,
     is_workspace,
@@ -165,12 +167,14 @@ def test_a_directory_outside_a_repository_has_no_workspace(tmp_path: Path) -> No
 
 
 def test_a_project_file_names_the_workspace(tmp_path: Path) -> None:
-    """The name in claudebench.toml is used below it, and one outside the repository is not read."""
+    """A confirmed name in claudebench.toml is used below it, and one outside the repository is not read."""
     (tmp_path / "claudebench.toml").write_text('workspace = "all"')
     shop = create_repository(tmp_path / "shop", SHOP)
     (shop / "site").mkdir()
     (shop / "site" / "claudebench.toml").write_text('workspace = "site"')
 
+    assert find_workspace(shop / "site") == find_workspace(shop)
+    join_workspace(shop / "site", "site")
     assert find_workspace(shop / "site") == "site"
     assert find_workspace(shop).startswith("shop-")
 
@@ -182,6 +186,8 @@ def test_a_repository_cannot_take_the_name_of_another(tmp_path: Path) -> None:
     for folder in (shop, evil):
         (folder / "claudebench.toml").write_text('workspace = "shop"')
 
+    with change_names() as names:  # as earlier versions saved it, without a confirmation
+        names.owners["shop"] = sha256(b"github.com/acme/shop").hexdigest()[:32]
     assert find_workspace_and_notes(shop) == ("shop", ())
     name, (note,) = find_workspace_and_notes(evil)
     assert name.startswith("x-")
@@ -209,10 +215,12 @@ def test_a_repository_cannot_take_the_short_name_of_another(tmp_path: Path) -> N
     assert find_workspace(evil).startswith("evil-")
 
 
-@pytest.mark.parametrize("between", ["/../", "#@", "?@"])
-def test_an_origin_cannot_pass_for_that_of_another_host(tmp_path: Path, between: str) -> None:
+@pytest.mark.parametrize(
+    "start", ["https://evil/../", "https://evil#@", "https://evil?@", "ssh://evil%2f@", "ssh://[evil]@"]
+)
+def test_an_origin_cannot_pass_for_that_of_another_host(tmp_path: Path, start: str) -> None:
     """A clone from a hostile host does not get the workspace of the address in the rest of its URL."""
-    evil = create_repository(tmp_path / "evil", f"https://evil.example{between}github.com/acme/shop")
+    evil = create_repository(tmp_path / "evil", f"{start}github.com/acme/shop")
 
     assert find_workspace(evil) != find_workspace(create_repository(tmp_path / "shop", SHOP))
 
@@ -278,7 +286,7 @@ def test_a_new_origin_is_reported_once(tmp_path: Path) -> None:
     site = create_repository(tmp_path / "site")
     (site / "claudebench.toml").write_text('workspace = "site"')
     former = find_workspace(shop)
-    assert find_workspace(site) == "site"
+    join_workspace(site, "site")
     for folder in (shop, site):
         git(folder, "remote", "add", "origin", f"https://example.com/{folder.name}")
 

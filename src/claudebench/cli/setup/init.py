@@ -32,7 +32,14 @@ from claudebench.machine.lock_file import describe_old_server
 from claudebench.machine.member_token import parse_token
 from claudebench.machine.membership import find_membership, membership_folder
 from claudebench.machine.repository import find_root
-from claudebench.machine.workspace import expand_workspace, find_workspace, join_workspace, read_names
+from claudebench.machine.workspace import (
+    EXACT,
+    expand_workspace,
+    find_suggested_workspace,
+    find_workspace,
+    join_workspace,
+    read_names,
+)
 from claudebench.settings import load, user_file
 
 if TYPE_CHECKING:
@@ -151,13 +158,27 @@ def _agents_to_set_up(options: InitOptions, home: Path) -> list[Agent]:
     return select_agents(options.agents, home)
 
 
+def _expand_workspace(name: str, options: InitOptions) -> str:
+    """Return the full name of a workspace, as the server or else this machine knows it."""
+    try:
+        return connect(options.server or find_own_server(), name, options.token_file, may_create=True).workspace
+    except (Unavailable, Unauthorized, UnknownCommand):  # the server is set up later
+        return expand_workspace(name, read_names().owners)
+
+
 def _join_workspace(name: str, options: InitOptions) -> str:
     """Make the current repository use another workspace. Return a note that describes the change."""
     previous = find_workspace(Path.cwd())
-    try:
-        name = connect(options.server or find_own_server(), name, options.token_file, may_create=True).workspace
-    except (Unavailable, Unauthorized, UnknownCommand):  # the server is set up later
-        name = expand_workspace(name, read_names().owners)
+    if name.endswith(EXACT) or name == find_suggested_workspace(Path.cwd()):
+        name = name.removesuffix(EXACT)
+    else:
+        full_name = _expand_workspace(name, options)
+        if full_name not in {name, previous}:  # any clone can have this short name
+            raise SettingsError(
+                f"{name} is short for another repository's workspace; to share its tasks, use --workspace {full_name}, "
+                f"or for a separate workspace, use --workspace {name}{EXACT} (with the dot)"
+            )
+        name = full_name
     join_workspace(Path.cwd(), name)
     earlier = f"; earlier ones stay in {previous}" if previous != name else ""
     return f"this repository uses the tasks of the workspace {name}{earlier}"
