@@ -29,7 +29,8 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import is_taken_over, list_names, quote_output
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.review.repository import open_queue
-from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
+from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.takeover import hold
 from claudebench.work.takeover.confined import run_confined
 from claudebench.work.takeover.landing import land_submitted
@@ -90,6 +91,8 @@ class TerminalTakeover:
         """Hold the task, let the user work unless they only submit, and act on their choice. Return the exit code."""
         if submit:
             announce_sandbox(self._queue)
+        elif self._queue.project.sandbox and not find_sandbox_problem():  # the setup and the conversation use it
+            require_closed_server(self._client.url)
         with ExitStack() as worktree_lock:
             takeover = self._take_over(worktree_lock)
             choice = TakeoverChoice.SUBMIT

@@ -30,6 +30,7 @@ UNKNOWN_USER = -1
 # TCP states, as Linux numbers them.
 ESTABLISHED = 1
 SYN_SENT = 2
+HALF_CLOSED = (4, 5)  # FIN_WAIT1 and FIN_WAIT2
 CLOSED = b"\x07"
 # The option whose first byte is the state of a connection (TCP_CONNECTION_INFO on macOS), and its value while open.
 TCP_STATE = (getattr(socket, "TCP_INFO"), b"\x01") if hasattr(socket, "TCP_INFO") else (0x106, b"\x04")  # noqa: B009
@@ -95,6 +96,18 @@ def find_peer_user(connection: ConnectedSocket) -> int | None:
         return None
     is_known = owner.inode and owner.state != SYN_SENT and owner.user != _overflow_user()
     return owner.user if is_known else UNKNOWN_USER
+
+
+def find_peer_inode(connection: ConnectedSocket) -> int | None:
+    """Return the inode of the socket at the other end of a loopback connection, or None if it is closed."""
+    try:
+        owner = _find_owner(connection)
+        if not owner or _is_closed(connection):  # another socket can have the peer's port by now
+            return None
+    except (OSError, ValueError):
+        return None
+    # If the kernel finds no connection, it reports a socket that listens on the peer's port.
+    return owner.inode if owner.inode and owner.state in {ESTABLISHED, *HALF_CLOSED} else None
 
 
 def find_server_user(connection: ConnectedSocket) -> int | None:

@@ -27,6 +27,7 @@ from claudebench.server.access import sign_in_pages
 from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl
 from claudebench.server.dashboard import assets, updates
 from claudebench.server.dashboard.page import PageRequest
+from claudebench.server.store import is_store_open
 from claudebench.server.transports import hooks, http, jsonrpc, mcp, rest, sse, websocket
 from claudebench.server.transports.access_policy import HOOKS_PREFIX, MCP_PATH, CallerAccess
 from claudebench.server.transports.connections import HttpConnections, StreamConnections
@@ -73,6 +74,8 @@ class RequestRouter:
                 websocket.add_subprotocol_token(request)
             if b"authorization" in request.headers:
                 await self._access_control.check_sender(request, path)
+            elif request.protocol.may_be_sandboxed:
+                await request.protocol.trace_client()
             if request.method == "GET" and _is_stream(request, path):
                 await self._serve_stream(request, workspace, path)
                 return None
@@ -306,7 +309,10 @@ class RequestRouter:
             identity = self._access_control.find_identity(request, "/health")
         health = await app.health(identity or OWN_AGENT)
         status = 200 if health.status != "unhealthy" else 503
-        return HttpResponse(status, encode_json(health if identity else {"status": health.status}))
+        response = HttpResponse(status, encode_json(health if identity else {"status": health.status}))
+        if request.protocol.may_be_sandboxed and is_store_open(app.settings):  # `work --sandbox` then stops
+            return replace(response, headers=(*response.headers, http.OPEN_STORE_HEADER))
+        return response
 
 
 def _is_command(app: App, path: str) -> bool:

@@ -187,6 +187,14 @@ class ServerStore:
         return ""
 
 
+def is_store_open(settings: Settings) -> bool:
+    """Return whether the store is reached over TCP without a password or a client certificate."""
+    if not settings.redis_url:
+        return False
+    address = StoreAddress.from_url(settings.redis_url)
+    return not (address.socket or address.password or address.ssl_certfile)
+
+
 def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> ServerTokens:
     """Create the data directory, and return its tokens. The owner of an embedded store must `lock` it.
 

@@ -23,6 +23,7 @@ from claudebench.work.programs.program import Unguarded
 from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.project.sandbox_choice import choose_sandbox, describe_sandbox
 from claudebench.work.run import WorkerPlan, run_worker
+from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -125,6 +126,8 @@ def work(
     worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
+    if worker_options.sandbox:
+        require_closed_server(client.url)
     prefix = worktree_prefix(client.workspace, agent_names)
     plan = _create_plan(worker_options, programs, agent_names)
     choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs)

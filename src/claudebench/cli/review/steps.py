@@ -25,6 +25,7 @@ from claudebench.work.model import list_names
 from claudebench.work.project.sandbox_choice import SANDBOX_ON, require_sandbox
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.repository import open_queue, read_reviewed_series
+from claudebench.work.sandbox.server_check import require_closed_server
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -66,6 +67,7 @@ def announce_sandbox(queue: MergeQueue) -> None:
     """Say so if the queue's programs run in the sandbox. Raises `SettingsError` if it cannot start."""
     if queue.project.sandbox:
         require_sandbox(queue.project, queue.checkout.main)
+        require_closed_server(queue.client.url)
         output.print_note(SANDBOX_ON)
 
 

@@ -47,6 +47,11 @@ CHECK_EVERY_S = 1.0
 PERSON_ROLES = ROLES["person"]  # the roles that have a human's rights, such as approving a tool call
 UNCHECKED = (b"", UNKNOWN_SESSION)  # a connection whose sender was not checked counts as an agent
 LOCAL_PROXIES = read_networks("127.0.0.1,::1")  # trusted by default on a shared server
+MAY_BE_SANDBOXED = (
+    "a sandbox of `claudebench work` is running, and this connection cannot be traced to a program outside it; "
+    "send a token as 'Authorization: Bearer TOKEN'. In the sandbox, an agent has one in CLAUDEBENCH_TOKEN; outside, "
+    "use the file token of the server's data directory, or hook-token for hooks and MCP"
+)
 
 
 class AccessControl:
@@ -144,6 +149,8 @@ class AccessControl:
         has_credential = identity or b"authorization" in headers
         if not identity:
             identity = self._policy.authenticate(headers, path, user, request.address)
+            if request.protocol.may_be_sandboxed and not headers.get(b"authorization"):
+                raise Unauthorized(MAY_BE_SANDBOXED, reason="token")
             # An agent that sends a user's token still has only an agent's rights. A browser session is exempt, because
             # an agent may have opened the browser for the user.
             if identity.role in PERSON_ROLES:
@@ -165,6 +172,9 @@ class AccessControl:
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
         identity = self._browser_sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
         if not identity:
+            return None
+        # A browser also sends its cookie to a sandbox's port. Only the page's key, which gives these roles, is secret.
+        if request.protocol.may_be_sandboxed and not is_read and identity.role not in PERSON_ROLES:
             return None
         is_local = not identity.member and self.is_own_user(request)
         return replace(identity, address="" if is_local else request.address)
@@ -200,7 +210,7 @@ class AccessControl:
 
     def is_own_user(self, request: HttpRequest) -> bool:
         """Return whether the user of the server sent a request, directly and on loopback."""
-        return self._policy.is_own_user(request.headers, request.peer_user)
+        return not request.protocol.may_be_sandboxed and self._policy.is_own_user(request.headers, request.peer_user)
 
     def prove_operator_token(self, request: HttpRequest) -> bytes:
         """Return a proof that this server knows the operator token, or b'' while it starts.

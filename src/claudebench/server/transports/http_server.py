@@ -20,6 +20,7 @@ from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.machine.peer_user import find_peer_user
 from claudebench.server.transports.http import CLOSE_HEADER, HttpRequest, Refused, encode_response, problem_response
+from claudebench.server.transports.sandbox_barrier import SandboxBarrier
 
 if TYPE_CHECKING:
     import socket
@@ -60,6 +61,7 @@ class HttpServer:
     ) -> None:
         self.answer = answer
         self.connections = connections
+        self.sandbox_barrier = SandboxBarrier()
         self.timeouts_s: dict[Phase, float] = {
             "head": settings.timeouts.request_headers_s,
             "body": settings.timeouts.request_body_s + UNREAD_BODY_S,
@@ -124,8 +126,12 @@ class HttpProtocol(asyncio.Protocol):
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         self._address = str(peer[0]) if peer else "-"
+        # This comes first: if the last sandbox has ended by now, its sockets are closed and have no user.
+        is_barrier_active = self._server.sandbox_barrier.is_active()
         self._user = find_peer_user(transport.get_extra_info("socket"))
         self.is_own_user = self._user == os.geteuid()
+        self.may_be_sandboxed = is_barrier_active and self.is_own_user
+        self._is_traced = False
         server = self._server
         closed = self._loop.create_future()
         self._connection = ClientConnection(closed, partial(server.connections.begin_wait, closed))
@@ -229,6 +235,12 @@ class HttpProtocol(asyncio.Protocol):
         self._advance()  # resumes reading, now that the caller has taken the buffered part
         request.body_waiter = self._loop.create_future()
         await request.body_waiter
+
+    async def trace_client(self) -> None:
+        """Clear `may_be_sandboxed` if the client is outside all sandboxes. Only the first call searches for it."""
+        if not self._is_traced:
+            self._is_traced = True
+            self.may_be_sandboxed = not await self._server.sandbox_barrier.is_outside(self.transport)
 
     def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
         """Give the socket to a WebSocket or event stream. The HTTP timeouts and limits then no longer apply."""

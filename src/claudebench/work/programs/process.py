@@ -65,7 +65,7 @@ async def run_program(
             on_output=add,
             cwd=Path("/"),
             env=confined.environment,
-            kept_open=(*kept_open, confined.start_file),
+            kept_open=(*kept_open, *confined.descriptors),
         )
         if not confined.has_started:
             raise SandboxNotStarted(" ".join(output_end.decode(errors="replace").split()) or f"exit code {code}")

@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.machine.sandboxes import register_sandbox, sandbox_mark
 from claudebench.work.sandbox.remedies import advise_installation, advise_on_namespaces
 
 if TYPE_CHECKING:
@@ -39,11 +40,17 @@ class SandboxNotStarted(OSError):
 
 
 class ConfinedCommand(NamedTuple):
-    """A command line that starts with bubblewrap. It must inherit the descriptor `start_file`."""
+    """A command line that starts with bubblewrap. It must inherit `descriptors`."""
 
     arguments: Sequence[str]
     environment: Mapping[str, str]
     start_file: int
+    registration: int
+
+    @property
+    def descriptors(self) -> tuple[int, ...]:
+        """The open files to pass on. The program in the sandbox gets none of them."""
+        return self.start_file, self.registration
 
     @property
     def has_started(self) -> bool:
@@ -60,15 +67,16 @@ def confine(
     if not bubblewrap:
         raise SandboxNotStarted(find_sandbox_problem())
     capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
-    with TemporaryFile() as start_file:
-        fields = [str(directory), *(f"{name}={value}" for name, value in environment.items())]
+    with TemporaryFile() as start_file, register_sandbox() as registration:
+        fields = [str(sandbox_mark()), str(directory), *(f"{name}={value}" for name, value in environment.items())]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
         entry = (os.path.realpath(sys.executable), "-P", "-S", str(ENTRY), str(start_file.fileno()))
         yield ConfinedCommand(
             arguments=(bubblewrap, *ISOLATION, *capabilities, *mount_options, "--", *entry, *command),
-            environment=_entry_environment(),
+            environment=python_environment(),
             start_file=start_file.fileno(),
+            registration=registration,
         )
 
 
@@ -90,7 +98,7 @@ def find_sandbox_problem() -> str:
     return f"bubblewrap fails ({reason}); {advise_on_namespaces(bubblewrap)}"
 
 
-def _entry_environment() -> dict[str, str]:
+def python_environment() -> dict[str, str]:
     """Return the variables with which `entry.py` loads no code from the private home, also if Python lies below it."""
     prefix = Path(sys.base_prefix).resolve()
     environment = {"PYTHONHOME": str(prefix)}  # otherwise a planted `pyvenv.cfg` could name another standard library

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import resource
 import signal
 import sys
 from contextlib import suppress
@@ -23,14 +24,16 @@ ALL_OTHER_PROCESSES = -1
 LANDLOCK_CREATE_RULESET = 444
 LANDLOCK_RESTRICT_SELF = 446
 LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET = 1
+RLIMIT_LOCKS = 10
 KEYCTL = {"x86_64": 250, "aarch64": 219}
 KEYCTL_JOIN_SESSION_KEYRING = 1
 
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
-    directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    mark, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
+    resource.setrlimit(RLIMIT_LOCKS, (int(mark), int(mark)))  # for the server; see machine/sandboxes.py
     _leave_user_session()
     os.ftruncate(start_file, 0)
     _close_inherited_files()

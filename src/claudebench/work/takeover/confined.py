@@ -39,7 +39,7 @@ async def run_confined(client: Client, takeover: TaskTakeover, sandbox: Sandbox,
 
 async def _run_in_terminal(command: ConfinedCommand) -> int:
     process = await asyncio.create_subprocess_exec(
-        *command.arguments, env=command.environment, pass_fds=[command.start_file]
+        *command.arguments, env=command.environment, pass_fds=command.descriptors
     )
     # The sandbox has no controlling terminal, so that it cannot type into the user's shell. It thus gets no signals.
     handlers = {

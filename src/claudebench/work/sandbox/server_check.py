@@ -1,0 +1,58 @@
+"""Proves from inside a sandbox that the worker's server is no way out of it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from claudebench.errors import SettingsError
+from claudebench.work.sandbox.bubblewrap import PROBE_TIMEOUT_S, confine, python_environment
+
+PROBE = Path(__file__).resolve().with_name("server_probe.py")
+PROBLEMS = {
+    "open": (
+        "accepts requests from the sandbox without a token, so a program could leave the sandbox through it. "
+        "If it is an older version, type: claudebench restart\n"
+        "If you reach it through a tunnel or in a container, set CLAUDEBENCH_TOKEN for the server and for this command"
+    ),
+    "open store": (
+        "uses a store on TCP without a password, so a program in the sandbox could change all tasks. "
+        "Set a password in the store and in redis_url, or let the store listen only on a Unix socket"
+    ),
+}
+
+
+def require_closed_server(url: str) -> None:
+    """Raise `SettingsError` with the remedy, unless the server refuses a sandbox's requests without a token."""
+    command = (os.path.realpath(sys.executable), "-P", "-S", str(PROBE), url)
+    with confine(command, _mount_everything(), Path("/"), python_environment()) as confined:
+        try:
+            probe = subprocess.run(  # noqa: S603
+                confined.arguments,
+                env=confined.environment,
+                pass_fds=confined.descriptors,
+                input="",
+                text=True,
+                capture_output=True,
+                timeout=PROBE_TIMEOUT_S,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise SettingsError(f"the server at {url} does not respond; type: claudebench doctor") from None
+    if probe.stdout != "closed":
+        reason = probe.stderr.strip().rpartition("\n")[2]
+        unreachable = f"is not available ({reason}); if it does not run, type: claudebench up --detach"
+        raise SettingsError(f"the server at {url} {PROBLEMS.get(probe.stdout, unreachable)}")
+
+
+def _mount_everything() -> list[str]:
+    """Return options that make all files readable. Only our own code runs with them."""
+    options = []
+    for path in Path("/").iterdir():
+        if path.name not in {"dev", "proc"} and os.access(path, os.X_OK):
+            options += ["--ro-bind-try", str(path), str(path)]
+    if PROBE.is_relative_to("/dev") or sys.base_prefix.startswith("/dev/"):
+        options += ["--ro-bind", "/dev/shm", "/dev/shm"]  # noqa: S108 - an installation there
+    return options
