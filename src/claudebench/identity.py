@@ -6,6 +6,7 @@ register is named `member/name`, so the name of an instance proves whose it is.
 
 from __future__ import annotations
 
+import posixpath
 from typing import Literal
 
 import msgspec
@@ -38,6 +39,8 @@ TASK_HOOKS = frozenset({
 })  # fmt: skip
 """What it can run through hook events only."""
 TASK_RIGHTS = TASK_COMMANDS | TASK_TOOLS | TASK_HOOKS
+SANDBOX_ROLE = "sandbox"
+"""The role of a worker with a sandbox. Tasks that a sandboxed agent has written require it."""
 OWNER = "owner"
 """The name that is shown and typed for the owner, who has no member name."""
 EVERYBODY = "all"
@@ -60,6 +63,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         task: the only task that it may use, with `TASK_RIGHTS`, while the task has this `epoch`.
         session: the agent session whose process has sent a user's token. The role is then `agent`.
         worktree: the directory in which the worker runs the program of `task`, if it has named one.
+        checkout: the user's checkout to which `worktree` belongs.
     """
 
     role: Role = "agent"
@@ -72,6 +76,7 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
     epoch: int = 0
     session: str = ""
     worktree: str = ""
+    checkout: str = ""
 
     @property
     def attempt(self) -> str:
@@ -156,6 +161,16 @@ class Identity(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
         if self.task:
             return f"{self.task}@{self.workspaces[0]}"
         return f"{self.member}@{self.machine}" if self.member else address
+
+    def path_in_checkout(self, path: str) -> str | None:
+        """Translate a path in `worktree` to the same path in `checkout`, where no sandbox can plant a link or a file.
+
+        Return None for any other path, and for a member, whose checkout is on another machine.
+        """
+        path = posixpath.normpath(path)
+        if self.member or not self.checkout or not f"{path}/".startswith(f"{self.worktree}/"):
+            return None
+        return self.checkout + path.removeprefix(self.worktree)
 
     def name_author(self, instance: str) -> str:
         """Return the author's name for a text that the caller sends as `instance`, or as itself if that is ''.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from claudebench.amounts import Amount, describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
+from claudebench.identity import SANDBOX_ROLE
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
@@ -269,12 +270,15 @@ def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecut
                 await programs.pool.publish()
             raise
 
+    roles = list(plan.roles)
+    if plan.worktrees and plan.worktrees.project.sandbox and SANDBOX_ROLE not in roles:
+        roles.append(SANDBOX_ROLE)
     return TaskLoop(
         programs.client,
         f"{plan.name}-{secrets.token_hex(4)}",
         execute,
         concurrency=tasks_max,
-        roles=list(plan.roles),
+        roles=roles,
         types=list(plan.types),
         from_members=list(plan.from_members),
         agents=sorted({program.choice.agent for program in plan.programs if program.choice}),

@@ -109,11 +109,13 @@ class SplitTask(Exception):
     """An exception that splits the task into parts, and releases it until they are completed.
 
     Each part has a `text`, and can list the parts that it depends on in `after`, such as ["#1"].
+    With `sandboxed`, only a worker with a sandbox takes the parts.
     """
 
-    def __init__(self, parts: list[dict[str, Any]]) -> None:
+    def __init__(self, parts: list[dict[str, Any]], *, sandboxed: bool = False) -> None:
         super().__init__()
         self.parts = parts
+        self.sandboxed = sandboxed
 
 
 class Job:

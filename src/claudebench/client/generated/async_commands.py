@@ -1166,10 +1166,13 @@ class AsyncTaskCommands(AsyncCommandGroup):
         )
 
     async def create_token(
-        self, id: str, epoch: int, *, worktree: str | None = None, **options: Unpack[CallOptions],
+        self, id: str, epoch: int, *, worktree: str | None = None, checkout: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> TaskToken:
         """Return a token that serves only one task and its agent, as long as this attempt lasts."""
-        return await self._run("task.create_token", TaskToken, options, id=id, epoch=epoch, worktree=worktree)
+        return await self._run(
+            "task.create_token", TaskToken, options, id=id, epoch=epoch, worktree=worktree, checkout=checkout,
+        )
 
     async def delete(self, id: str, **options: Unpack[CallOptions]) -> TaskDeleteResult:
         """Delete a task that no instance holds."""
@@ -1275,10 +1278,12 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def split(
         self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
-        **options: Unpack[CallOptions],
+        sandboxed: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt."""
-        return await self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
+        return await self._run(
+            "task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch, sandboxed=sandboxed,
+        )
 
     async def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
         """Take a task from its holder. If a user does this, the holder cannot claim it again for 30 seconds."""

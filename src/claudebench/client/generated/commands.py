@@ -1140,10 +1140,13 @@ class TaskCommands(CommandGroup):
         )
 
     def create_token(
-        self, id: str, epoch: int, *, worktree: str | None = None, **options: Unpack[CallOptions],
+        self, id: str, epoch: int, *, worktree: str | None = None, checkout: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> TaskToken:
         """Return a token that serves only one task and its agent, as long as this attempt lasts."""
-        return self._run("task.create_token", TaskToken, options, id=id, epoch=epoch, worktree=worktree)
+        return self._run(
+            "task.create_token", TaskToken, options, id=id, epoch=epoch, worktree=worktree, checkout=checkout,
+        )
 
     def delete(self, id: str, **options: Unpack[CallOptions]) -> TaskDeleteResult:
         """Delete a task that no instance holds."""
@@ -1243,10 +1246,12 @@ class TaskCommands(CommandGroup):
 
     def split(
         self, id: str, parts: Sequence[NewTask], *, instance_id: str | None = None, epoch: int | None = None,
-        **options: Unpack[CallOptions],
+        sandboxed: bool | None = None, **options: Unpack[CallOptions],
     ) -> Task:
         """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt."""
-        return self._run("task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch)
+        return self._run(
+            "task.split", Task, options, id=id, parts=parts, instanceId=instance_id, epoch=epoch, sandboxed=sandboxed,
+        )
 
     def unassign(self, id: str, *, instance_id: str | None = None, **options: Unpack[CallOptions]) -> Task:
         """Take a task from its holder. If a user does this, the holder cannot claim it again for 30 seconds."""

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from claudebench.core.checkouts import CheckoutFinder
+from claudebench.core.checkouts import CheckoutFinder, FileLocation
 from claudebench.core.log.event import EventPayload, EventType
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
-from claudebench.core.rpc.context import Change, Context
+from claudebench.core.rpc.context import Caller, Change, Context
 from claudebench.core.rpc.event_waits import AwaitedState, EventWaits
 from claudebench.core.store.lookup import change_with_number
 from claudebench.core.store.script import LuaScript
@@ -226,6 +226,15 @@ def _parse_answer(id_: bytes, state: bytes, reason: bytes, age_ms: int) -> model
     return model.Answer(id_.decode(), cast("model.QuestionState", state.decode()), reason.decode(), age_ms)
 
 
+async def _locate(paths: list[str], caller: Caller, checkouts: CheckoutFinder) -> list[FileLocation]:
+    """Locate a call's paths. A sandbox's worktree counts as its repository, so that `always` covers later tasks."""
+    locations = await checkouts.locate(paths, caller.host)
+    for index, path in enumerate(paths):
+        if translated := caller.identity.path_in_checkout(path):
+            (locations[index],) = await checkouts.locate([translated], caller.address)
+    return locations
+
+
 @handler("approval.request", right="work", policy=UNLIMITED)
 async def request_(
     request: model.RequestApproval, context: Context, questions: QuestionStore, checkouts: CheckoutFinder
@@ -241,7 +250,7 @@ async def request_(
     try:
         description = await _describe_in_thread(call)
         # Unlike `locate_files`, this also resolves a symbolic link in place of the file.
-        directory, *file_locations = await checkouts.locate([folder, *files], context.caller.host)
+        directory, *file_locations = await _locate([folder, *files], context.caller, checkouts)
     except ThreadsBusy:
         raise Unavailable("the server is busy, or the disk of the call does not respond; repeat it later") from None
     # API requests get separate rule ids. Otherwise an agent could have a call approved in advance, with a false reason.

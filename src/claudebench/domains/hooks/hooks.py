@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
     from claudebench.guard.model import FailMode, SharedEffects
+    from claudebench.identity import Identity
 
 APPEND = LuaScript(__package__, "append", is_confirmed=False, is_frequent=True)
 SCRIPTS = (APPEND,)
@@ -229,8 +230,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     started = perf_counter_ns()
     if span := current_span():
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
-    # A member's directory is on another machine; here, the same path has the owner's rules files.
-    rule_set, root, _ = await rules.load(None if context.identity.member else request.cwd)
+    rule_set, root, _ = await rules.load(_choose_rules_folder(request.cwd, context.identity))
+    root = context.identity.worktree or root
     call = _tool_call(request, root, context)
     # A halt or a used-up budget denies the call. Otherwise the guard and the apps' hooks decide.
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
@@ -382,6 +383,15 @@ async def user_prompt(
 
 
 COMMANDS = (pre_tool, permission_request, config_change, post_tool, receive_event, user_prompt)
+
+
+def _choose_rules_folder(cwd: str | None, who: Identity) -> str | None:
+    """Return the folder on this machine whose rules files apply to a call, or None for the owner's rules only."""
+    if who.member:  # the directory is on another machine; here, the same path has the owner's rules files
+        return None
+    if who.task:  # a rules file in its worktree could be a link to a secret, which a load error would quote
+        return who.path_in_checkout(cwd or "") or who.checkout or None
+    return cwd
 
 
 def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None, context: Context) -> ToolCall:

@@ -1,7 +1,7 @@
 """`task.create_token`: a worker gives its program a token for one attempt of one task, instead of its own.
 
-The token is a signed identity, so nothing is stored. It has a subset of the rights of the caller who requested it. The
-dispatcher accepts the token only while the attempt lasts.
+The token is a signed identity, so nothing is stored. It has a subset of the rights of the caller who requested it.
+`core/rpc/task_scope.py` confines its calls.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ TASK_PREFIX = "cbt_"
 class CreateTaskToken(msgspec.Struct, forbid_unknown_fields=True):
     id: Id
     epoch: Annotated[int, Meta(ge=1, le=2**53, description="Epoch of the attempt, from the claim")]
-    worktree: Annotated[str, Meta(max_length=1024, description="The program's directory, whose guard rules apply")] = ""
+    worktree: Annotated[str, Meta(max_length=1024, description="The directory of a sandboxed program")] = ""
+    checkout: Annotated[str, Meta(max_length=1024, description="The user's checkout, whose guard rules apply")] = ""
 
 
 class TaskToken(msgspec.Struct):
@@ -75,6 +76,7 @@ async def create_token(request: CreateTaskToken, context: Context, tokens: TaskT
         task=request.id,
         epoch=request.epoch,
         worktree=request.worktree,
+        checkout=request.checkout,
     )
     return TaskToken(tokens.issue(limited))
 

@@ -21,7 +21,7 @@ from claudebench.domains.tasks.examples import CREATE
 from claudebench.domains.tasks.model import Status, TaskIdRequest, task_number
 from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
-from claudebench.identity import OWNER
+from claudebench.identity import OWNER, SANDBOX_ROLE
 from claudebench.work.change import ChangeState, describe_progress
 
 if TYPE_CHECKING:
@@ -242,6 +242,8 @@ def _start_worker_command(facts: TaskReason) -> str:
     """Return the command that starts a worker for a task, '' for a task with a type."""
     if _task_type(facts):
         return ""
+    if SANDBOX_ROLE in facts.required.split(","):
+        return "claudebench work --sandbox"
     if facts.agent:
         worker = f"claudebench worker --roles {facts.required}" if facts.required else START_WORKER
         return f"{worker} --agent {split_agent(facts.agent).agent}"

@@ -245,11 +245,19 @@ class TaskStore:
         return _task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
 
     async def split(
-        self, origin: Origin, n: int, fence: tuple[str, str], parts: Sequence[model.NewTask], who: Identity = OWN_AGENT
+        self,
+        origin: Origin,
+        n: int,
+        fence: tuple[str, str],
+        parts: Sequence[model.NewTask],
+        who: Identity = OWN_AGENT,
+        *,
+        roles: Sequence[str] = (),
     ) -> Change[model.Task]:
-        """Create the parts of task `n`, and release it until they are completed."""
+        """Create the parts of task `n`, and release it until they are completed. They also require `roles`."""
         parent = await self.get(origin.workspace, n)
         inherited = {name: getattr(parent, name) for name in INHERITED if getattr(parent, name) is not UNSET}
+        inherited["requires"] = sorted({*parent.requires, *roles})
         member = parent.member or ""
         if not who.may_change(member):
             member = who.member  # text that one user wrote must not run on another user's machine

@@ -17,6 +17,7 @@ from claudebench.domains.tasks.examples import CLAIMED, HOLDER, LATER, example_t
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import masked
+from claudebench.identity import SANDBOX_ROLE
 
 
 class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
@@ -26,6 +27,7 @@ class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
 
 class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
     parts: Annotated[list[model.NewTask], Meta(description="The parts, in order")]
+    sandboxed: Annotated[bool, Meta(description="Whether the parts also require the role `sandbox`")] = False
 
 
 @handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
@@ -56,7 +58,9 @@ async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -
     """
     parts = [replace(part, text=masked(part.text)) for part in model.check_parts(request.parts)]
     origin = context.origin(request.instance_id or "")
-    return context.record_change(await tasks.split(origin, request.number, request.fence, parts, context.identity))
+    roles = [SANDBOX_ROLE] if request.sandboxed else []
+    change = await tasks.split(origin, request.number, request.fence, parts, context.identity, roles=roles)
+    return context.record_change(change)
 
 
 COMMANDS = (ask, answer, split)

@@ -125,10 +125,7 @@ async def _decide(
     call = adapter.read(event, sender)
     if call is None:
         return {}
-    if access.identity.task:
-        await _bind_to_attempt(call, access)
-    elif call.command in WITH_WORKER_TASK:
-        call.params["workerTask"] = read_worker_task(headers)
+    await _add_worker_task(call, headers, access)
     clues = _merge(adapter.identify(event), read_clues(headers))
     if call.command == "hook.permission_request" and access.is_local and "isHeadless" not in call.params:
         call.params["isHeadless"] = is_headless(clues.pids)
@@ -138,6 +135,8 @@ async def _decide(
         session = await access.find_caller(clues)
     else:
         session = await access.find_session(clues, is_late=call.command not in BEGINNINGS)
+    if access.identity.task and call.command == "hook.session_end" and not session.instance_id:
+        return {}  # an expired token must not report usage for invented sessions
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
     caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
     counted = access.usage.note(event, call, caller)  # the session whose tokens need counting, or None
@@ -155,13 +154,16 @@ async def _decide(
     return adapter.answer(event, outcome)
 
 
-async def _bind_to_attempt(call: HookCall, access: CallerAccess) -> None:
-    """Give a hook the task in its task token. Raise Unauthorized if the attempt has ended."""
-    if call.command == "hook.session_end":  # the agent of a cancelled task still reports its end and its last tokens
-        return
-    state = await require_attempt(access.dispatcher.dispatch, access.identity)
-    if call.command in WITH_WORKER_TASK:
-        call.params["workerTask"] = access.identity.task if state == "running" else None  # a takeover has its user
+async def _add_worker_task(call: HookCall, headers: Mapping[bytes, bytes], access: CallerAccess) -> None:
+    """Add the task for which a worker runs the agent. Raise Unauthorized for a task token whose attempt has ended."""
+    who = access.identity
+    # The agent of a cancelled task still reports its end and its last tokens.
+    if who.task and call.command != "hook.session_end":
+        state = await require_attempt(access.dispatcher.dispatch, who)
+        if call.command in WITH_WORKER_TASK and state == "running":  # in a takeover, the agent has its user
+            call.params["workerTask"] = who.task
+    elif call.command in WITH_WORKER_TASK:
+        call.params["workerTask"] = read_worker_task(headers)
 
 
 def _merge(clues: SessionClues, header_clues: SessionClues) -> SessionClues:

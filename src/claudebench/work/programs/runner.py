@@ -267,8 +267,8 @@ class ProgramRunner:
         # After `claudebench join`, an agent has a token in its settings, and its shell may do what its tools can.
         has_member_token = program.agent and find_membership(self.client.url)
         if assignment.sandbox or not has_member_token:
-            place = {"worktree": str(assignment.directory)} if assignment.sandbox else {}
-            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch, **place)
+            paths = assignment.sandbox.token_paths if assignment.sandbox else {}
+            reply = await self.call("task.create_token", id=job.id, epoch=job.epoch, **paths)
             env[TOKEN_VARIABLE] = reply["token"]
         return env
 

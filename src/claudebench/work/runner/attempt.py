@@ -58,6 +58,11 @@ class CodingAttempt:
         return self.job.task["metadata"].get(self._parts_key) or []
 
     @property
+    def is_planned_in_sandbox(self) -> bool:
+        """Whether a sandboxed agent wrote the parts. An agent without a sandbox must not follow its text."""
+        return bool(self.job.task["metadata"].get("plannedInSandbox"))
+
+    @property
     def _parts_key(self) -> str:
         """The metadata key of the planned parts. Each member has their own, so nobody creates another's plan."""
         member = member_of(self.job.task.get("assignedTo", ""))
@@ -65,7 +70,8 @@ class CodingAttempt:
 
     async def save_parts(self, parts: list[dict[str, Any]] | None) -> None:
         """Store the planned subtasks on the server, where a later attempt finds them."""
-        await self.save_metadata(**{self._parts_key: parts})
+        origin = {"plannedInSandbox": True} if self.queue.project.sandbox else {}
+        await self.save_metadata(**{self._parts_key: parts}, **origin)
 
     async def save_metadata(self, **metadata: Any) -> None:
         """Set keys of the task's metadata, on the server and in `job`. Other keys keep their values."""

@@ -75,7 +75,7 @@ class MergeQueueRunner:
         # The agent can plan subtasks, called parts. The task waits for them, and is then claimed again with `isSplit`.
         if parts := attempt.planned_parts:
             if not job.task.get("isSplit"):
-                raise SplitTask(parts)
+                raise SplitTask(parts, sandboxed=attempt.is_planned_in_sandbox)
             await attempt.save_parts(None)  # they have been created and completed
         if not change.is_done:
             return {"summary": PARTS_COMPLETED}

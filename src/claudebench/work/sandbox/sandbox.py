@@ -11,9 +11,10 @@ import asyncio
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import SettingsError
+from claudebench.machine.membership import URL_FILE, find_membership
 from claudebench.work.files import read_small
 from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.sandbox.caches import SANDBOXES, SandboxCaches
@@ -63,6 +64,11 @@ class Sandbox:
         return SandboxCaches(self.worktree.parent).folder / ("check" if self.worktree.name == "check" else "tasks")
 
     @property
+    def token_paths(self) -> dict[str, Any]:
+        """The paths for `task.create_token`. The server trusts these, and no path that a sandboxed program names."""
+        return {"worktree": str(self.worktree), "checkout": str(self.checkouts[0])}
+
+    @property
     def setup_inputs(self) -> tuple[object, ...]:
         """What a setup's result depends on, besides the command and the files."""
         project = self.project
@@ -100,6 +106,7 @@ class Sandbox:
             Mount(self.cache, Path.home() / ".cache", is_writable=True),
             Mount(self.worktree, self.worktree, is_writable=True),
             *await self.repository.create(self.folder / "git", can_move_refs=can_move_refs),
+            *_mount_server_certificate(),
         ]
         if not (self.worktree / ".git").is_dir():  # hooks have a directory there
             own_mounts.append(Mount(pointer, self.worktree / ".git"))
@@ -137,3 +144,11 @@ class Sandbox:
                 dot_git = link.parent / os.fsdecode(read_small(link) or b"").strip()
                 folders.append(dot_git.parent)
         return [folder.resolve() for folder in folders]
+
+
+def _mount_server_certificate() -> list[Mount]:
+    """Return the files with which programs trust a joined server's private authority. Its tokens stay hidden."""
+    joined = find_membership()
+    if not joined or not joined.ca_file:
+        return []
+    return [Mount(file, file) for file in (joined.ca_file, joined.ca_file.with_name(URL_FILE))]
