@@ -113,12 +113,19 @@ def find_peer_inode(connection: ConnectedSocket) -> int | None:
 def find_server_user(connection: ConnectedSocket) -> int | None:
     """Return the id of the user whose process received a connection, or -1 if the system does not report it.
 
-    The result is None if no process of this machine received it, but another machine or a container.
+    The result is None if no process of this machine received it, but another machine or a container. In a sandbox,
+    it is also None for all other users.
     """
     try:
         owner = _find_owner(connection)
     except (OSError, ValueError):
         return UNKNOWN_USER
+    if owner and owner.user != os.geteuid():
+        from claudebench.machine.sandboxes import is_in_sandbox  # noqa: PLC0415 - hooks must start quickly
+
+        # There, root looks like any other user. The worker has checked the server, and only a task token is at stake.
+        if owner.user == _overflow_user() and is_in_sandbox():
+            return None
     return owner.user if owner else None
 
 

@@ -51,6 +51,11 @@ def is_sandbox_running() -> bool:
     return kind != fcntl.F_UNLCK
 
 
+def is_in_sandbox() -> bool:
+    """Return whether this process has a sandbox's mark."""
+    return IS_LINUX and sandbox_mark() < UNMARKED_LIMIT - 1
+
+
 def sandbox_mark() -> int:
     """Return the RLIMIT_LOCKS for a sandbox that this process starts. Any lower limit also marks a sandbox."""
     _, own_limit = resource.getrlimit(RLIMIT_LOCKS)

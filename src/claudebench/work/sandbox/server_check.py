@@ -27,7 +27,7 @@ PROBLEMS = {
 def require_closed_server(url: str) -> None:
     """Raise `SettingsError` with the remedy, unless the server refuses a sandbox's requests without a token."""
     command = (os.path.realpath(sys.executable), "-P", "-S", str(PROBE), url)
-    with confine(command, _mount_everything(), Path("/"), python_environment()) as confined:
+    with confine(command, mount_everything(), Path("/"), python_environment()) as confined:
         try:
             probe = subprocess.run(  # noqa: S603
                 confined.arguments,
@@ -47,7 +47,7 @@ def require_closed_server(url: str) -> None:
         raise SettingsError(f"the server at {url} {PROBLEMS.get(probe.stdout, unreachable)}")
 
 
-def _mount_everything() -> list[str]:
+def mount_everything() -> list[str]:
     """Return options that make all files readable. Only our own code runs with them."""
     options = []
     for path in Path("/").iterdir():

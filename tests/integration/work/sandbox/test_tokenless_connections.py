@@ -1,0 +1,66 @@
+"""A program in a sandbox never counts as the server's user, while the user's own programs still do."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+import pytest
+from tests.support.sandbox import needs_sandbox
+
+from claudebench.errors import SettingsError
+from claudebench.machine.sandboxes import register_sandbox
+from claudebench.testing import serve
+from claudebench.work.programs.process import run_program
+from claudebench.work.sandbox.server_check import mount_everything, require_closed_server
+
+if TYPE_CHECKING:
+    from claudebench.testing import Server
+
+pytestmark = needs_sandbox
+
+HOSTILE_CLIENT = Path(__file__).with_name("hostile_client.py")
+
+
+async def run_python(*arguments: str) -> str:
+    """Run Python in a sandbox, and return its output."""
+    output = bytearray()
+    command = (sys.executable, *arguments)
+    await run_program(command, stdin=b"", on_output=output.extend, cwd=Path("/"), mount_options=mount_everything())
+    return output.decode()
+
+
+async def test_only_outsiders_need_no_token(tmp_path: Path) -> None:
+    """Each process of a server refuses a sandbox however it hides its socket, and serves the user meanwhile."""
+    with register_sandbox():
+        async with serve(tmp_path / "data", "--processes", "2") as server, server.client(workspace="billing") as user:
+            statuses = json.loads(await run_python("-S", str(HOSTILE_CLIENT), str(urlsplit(server.url).port)))
+            assert statuses == dict.fromkeys(statuses, 401)
+            assert (await user.call("task.list"))["tasks"] == []
+
+
+async def test_inner_server_sees_no_sandbox() -> None:
+    """For a server that a project's tests start inside the sandbox, no sandbox is running."""
+    script = "from claudebench.machine.sandboxes import is_sandbox_running; print(is_sandbox_running())"
+    assert await run_python("-c", script) == "False\n"
+
+
+async def test_tunnel_stops_the_worker(server: Server) -> None:
+    """The check before a run accepts the server, but not a tunnel that connects to it as the user."""
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        responses, requests = await asyncio.open_connection("127.0.0.1", urlsplit(server.url).port)
+        requests.write(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(await responses.read(65_536))
+        requests.close()
+        writer.close()
+
+    await asyncio.to_thread(require_closed_server, server.url)
+    async with await asyncio.start_server(forward, "127.0.0.1", 0) as tunnel:
+        _, port = tunnel.sockets[0].getsockname()
+        with pytest.raises(SettingsError, match="accepts requests from the sandbox"):
+            await asyncio.to_thread(require_closed_server, f"http://127.0.0.1:{port}")
