@@ -40,8 +40,8 @@ HOOK_EVENTS: list[dict[str, Any]] = [
     *({"hook_event_name": name} for name in ("Idle", "Notification", "SessionEnd")),
     {"hook_event_name": "ConfigChange", "source": "user_settings"},
     {"hook_event_name": "PostToolUse", **TODOS},
-    # Only a registered session has instructions.
-    *({"hook_event_name": name, "session_id": "s1"} for name in ("SessionStart", "Stop")),
+    # Only a registered session has instructions, and a task token can end no other.
+    *({"hook_event_name": name, "session_id": "s1"} for name in ("SessionStart", "Stop", "SessionEnd")),
 ]
 _numbers = count(1)
 
