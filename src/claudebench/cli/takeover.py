@@ -143,8 +143,6 @@ class TerminalTakeover:
         if not has_resumed:
             if takeover.worktree.files.sandbox:
                 output.print_note(UNCONFINED_SHELL)
-            if takeover.worktree.files.sandbox:
-                output.print_note("The shell has no sandbox: what the agent wrote or installed runs with your rights.")
             output.print_note("Opening a shell there. Type `exit` when you are done.")
             _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, takeover.worktree.environment)
         _print_files(self._save_work(takeover))

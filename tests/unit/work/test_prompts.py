@@ -18,7 +18,9 @@ from claudebench.work.prompts import (
 )
 
 TASK = {"id": "t-2", "text": "Add a docstring", "metadata": {}, "dependencies": []}
-WORKTREE: Any = SimpleNamespace(is_new=True, base="0" * 40, stale_manifests=[], state=RoundState(), sandbox=None)
+WORKTREE: Any = SimpleNamespace(
+    is_new=True, base="0" * 40, stale_manifests=[], state=RoundState(), files=SimpleNamespace(sandbox=None)
+)
 CHANGE = ChangeRecord(id="0" * 12)
 
 
@@ -35,7 +37,7 @@ def test_a_resumed_conversation_does_not_read_the_rules_again() -> None:
 
 def test_only_a_sandboxed_agent_reads_about_the_sandbox() -> None:
     """Without it, git can commit and the user's files are there."""
-    confined: Any = SimpleNamespace(**vars(WORKTREE) | {"sandbox": object()})
+    confined: Any = SimpleNamespace(**vars(WORKTREE) | {"files": SimpleNamespace(sandbox=object())})
     assert "sandbox" in write_prompt(TASK, CHANGE, confined, "", CommitStyle(), code="c0de")
     assert "sandbox" not in write_prompt(TASK, CHANGE, WORKTREE, "", CommitStyle(), code="c0de")
 
