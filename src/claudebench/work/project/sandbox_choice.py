@@ -46,7 +46,7 @@ def choose_sandbox(main_checkout: Path, dialogue: ProjectDialogue, *, option: bo
 def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:
     """Raise `SettingsError` with the remedy, unless a sandbox can start with these settings."""
     if problem := find_sandbox_problem():
-        raise SettingsError(f"{problem}\nTo work without the sandbox, type: claudebench work --no-sandbox")
+        raise SettingsError(f"the sandbox cannot start (`claudebench work --no-sandbox` switches it off): {problem}")
     read_user_mounts(settings, main_checkout)
 
 

@@ -72,11 +72,9 @@ class SandboxDiagnosis:
         elif outside.has_failed:
             self._dialogue.show("It also fails outside the sandbox.")
         else:
-            raise SettingsError(
-                f"the {subject} passes outside the sandbox and fails inside it.\n{advice}\n"
-                f"Then type: claudebench work {ProjectCommands.of(project).options}\n"
-                "To work without the sandbox, add --no-sandbox"
-            )
+            self._dialogue.show(f"The {subject} passes outside the sandbox and fails inside it.\n{advice}")
+            self._dialogue.show(f"Then type: claudebench work {ProjectCommands.of(project).options}")
+            raise SettingsError(f"the {step} fails only in the sandbox. Give it what it needs, or pass --no-sandbox")
 
     async def _run_outside(self, project: Project, target: str, *, only_setup: bool) -> CheckResult | None:
         """Run the commands without the sandbox. Return None if that is not allowed."""

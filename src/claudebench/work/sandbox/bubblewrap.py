@@ -25,7 +25,7 @@ ISOLATION = (
 )  # fmt: skip
 ROOT_CAPABILITIES = ("--cap-add", "CAP_SETFCAP")  # without it, root cannot start a nested sandbox such as Codex's
 PROBE_TIMEOUT_S = 30
-NOT_LINUX = "the sandbox is not available on macOS; switch on your agent's own instead (docs/how-to/sandbox.md)"
+NOT_LINUX = "bubblewrap is not available on macOS; switch on your agent's own sandbox (docs/how-to/sandbox.md)"
 
 
 class SandboxNotStarted(OSError):

@@ -34,9 +34,8 @@ def advise_on_namespaces(bubblewrap: str, root: Path = Path("/")) -> str:
     if _read_kernel_setting(root, "kernel.apparmor_restrict_unprivileged_userns") == "1":
         profile = APPARMOR_PROFILE.format(program=Path(bubblewrap).resolve())
         return (
-            "AppArmor restricts user namespaces. To allow them for bubblewrap, type:\n"
-            f"  echo '{profile}' | sudo tee {APPARMOR_FILE}\n"
-            f"  sudo apparmor_parser --replace {APPARMOR_FILE}"
+            "AppArmor restricts user namespaces. To allow them for bubblewrap, type: "
+            f"echo '{profile}' | sudo tee {APPARMOR_FILE} && sudo apparmor_parser --replace {APPARMOR_FILE}"
         )
     return f"allow user namespaces on this machine or in this container ({GUIDE})"
 

@@ -97,10 +97,11 @@ async def test_the_proposed_lines_make_a_guess_pass(
     (backlog.home / ".ssh").mkdir()
     commit_files(backlog.shop, {"Makefile": "test:\n\t: ~/.ssh/id /bin/sh; cat ~/prices && test $$SHOP_TOKEN\n"})
     remember_sandbox(backlog.shop, is_on=True)
-    with pytest.raises(SettingsError, match="`make test` passes outside the sandbox and fails inside") as raised:
+    with pytest.raises(SettingsError, match="the check fails only in the sandbox"):
         await user.start("y")
 
-    lines = [line.strip() for line in raised.value.message.splitlines() if " = " in line]
+    assert "`make test` passes outside the sandbox and fails inside it" in user.screen
+    lines = [line.strip() for line in user.screen.splitlines() if " = " in line]
     assert lines == ['sandbox_read = ["~/prices"]', 'sandbox_variables = ["SHOP_TOKEN"]']
     for line in lines:
         set_line(line)
@@ -129,7 +130,7 @@ async def test_an_earlier_pass_allows_the_comparison(user: ScriptedUser, backlog
     (backlog.home / "prices").touch()
     await user.work(setup=NEEDS_PRICES, check="true")
     remember_sandbox(backlog.shop, is_on=True)
-    with pytest.raises(SettingsError, match=r"the setup .* passes outside the sandbox and fails inside"):
+    with pytest.raises(SettingsError, match="the setup fails only in the sandbox"):
         await user.work()
 
     (backlog.home / ".ran").unlink()
