@@ -80,6 +80,7 @@ async def test_hooks_are_answered_while_all_connections_are_busy(tmp_path: Path)
         server.client() as client,
         server.client() as agent,
     ):
+        await waiting.call("task.list")  # beside a sandbox, a first request is delayed, and probes would overtake it
         server.pause_store()
         busy = asyncio.create_task(waiting.call("task.create", text="a"))
 
