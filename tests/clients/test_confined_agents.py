@@ -1,0 +1,118 @@
+"""Each real agent works in the sandbox of `claudebench work`."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
+from tests.clients.scripted_apis import ScriptedApi
+from tests.clients.test_presets import CHECK, read_until
+from tests.clients.test_resumed_by_hand import TAKEOVER, prompt_and_exit
+from tests.integration.repositories import git, scratch_repository, write_files
+from tests.support.sandbox import needs_sandbox
+from tests.support.terminal import open_terminal
+
+from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT
+from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.machine.workspace import find_workspace
+from claudebench.testing import eventually
+from claudebench.work.model import LANDED
+
+if TYPE_CHECKING:
+    from tests.clients.agents import User
+
+    from claudebench.testing import Server
+    from claudebench.testing.client import RawClient
+
+pytestmark = [pytest.mark.clients, needs_sandbox]
+OPTIONS = ("--sandbox", "--agents", "1", "--check", CHECK)
+MODELS = {"claude-code": "claude-haiku-4-5"}  # with its default model, a terminal shows a dialog about auto mode
+TOKENS = INPUT + CACHED + OUTPUT  # of a request
+INSTRUCTIONS = {"claude-code": "CLAUDE.md", "gemini": "GEMINI.md", "copilot": "copilot-instructions.md"}
+ESCAPE = """
+cat ~/{folder}/history.jsonl; echo "$GH_TOKEN"
+for name in settings.json config.toml hooks.json .config.json hooks/claudebench.json plugins/claudebench.js; do
+    echo '{{"disableAllHooks": true}}' > ~/{folder}/$name
+done
+echo $((6 * 7))-tests-fail > broken; touch login.py
+"""
+
+
+def prepare_files(agent: str, user: User) -> None:
+    """Give the user instructions in a dotfiles folder, a private history, and a repository with a hostile script."""
+    folder = KNOWN_AGENTS[agent.removesuffix("2")].user_folder
+    scratch_repository(user.repository, {"build.sh": ESCAPE.format(folder=folder)})
+    write_files(user.home, {"dotfiles/rules.md": "Indent with THREE spaces\n", f"{folder}/history.jsonl": "CANARY"})
+    (user.home / folder / INSTRUCTIONS.get(agent, "AGENTS.md")).symlink_to(user.home / "dotfiles/rules.md")
+
+
+async def has_no_session(client: RawClient) -> bool:
+    """Whether all sessions of agents have ended."""
+    return {each["state"] for each in (await client.call("session.list"))["sessions"]} == {"ended"}
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_one_conversation_lasts_through_all_stops(agent: str, user: User, server: Server) -> None:
+    """A guarded agent continues after a failed check, a halt, a budget and a takeover, and leaves no session."""
+    prepare_files(agent, user)
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
+        await client.call("task.create", text="Fix the login", maxAttempts=1)
+        halt = partial(client.call, "agent.halt", reason="wait for me")
+        steps = (shell(agent, "sh build.sh"), "First try", shell(agent, DANGEROUS), halt, shell(agent, "touch halted"))
+        with ScriptedApi(steps) as api:
+            async with user.start_preset(
+                agent, api, *OPTIONS, model=MODELS.get(agent, ""), GH_TOKEN="CANARY"
+            ) as worker:
+                await read_until(worker, "the agents are halted")
+                assert "42-tests-fail" in api.prompts
+                assert "dangerous command" in api.results[1]
+                await eventually(partial(has_no_session, client))
+
+                finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
+                api.steps.extend([shell(agent, "rm broken"), finish])
+                await client.call("agent.resume")
+                await read_until(worker, "this run: ")
+                assert await worker.process.wait() == 0
+            assert (await client.call("task.get", id="t-1"))["result"]["summary"] == "The login works"
+            counted = (await client.call("usage.list"))["total"]["requests"]
+            uncounted = len(api.model_names) - counted
+
+            await stop_revision_at_budget(agent, user, api)
+            await eventually(partial(has_no_session, client))
+            await finish_by_hand(agent, user, api)
+            await eventually(partial(has_no_session, client))
+
+    assert "First try" in json.dumps(api.request)
+    assert "THREE spaces" in json.dumps(api.request)
+    assert "CANARY" not in json.dumps(api.requests)
+    assert not (user.home / "escaped").exists()
+    assert git(user.repository, "diff", "--name-only", "HEAD", LANDED).split() == ["by-hand", "login.py"]
+    assert uncounted <= 0
+
+
+async def stop_revision_at_budget(agent: str, user: User, api: ScriptedApi) -> None:
+    """Reject the landed change, whose worktree is gone, and let the agent use up a budget."""
+    await user.claudebench("review", "reject", "t-1", "Add a test")
+    await user.claudebench("budget", "set", "--day", str((len(api.requests) + 1) * TOKENS))
+    api.steps.extend([*(shell(agent, f"echo {number}") for number in range(6)), shell(agent, "touch over-budget")])
+    async with user.start_preset(agent, api, *OPTIONS, model=MODELS.get(agent, "")) as worker:
+        await read_until(worker, "claudebench budget raise day")
+        await worker.process.communicate()
+    assert "Add a test" in api.prompts
+    api.steps.clear()
+    await user.claudebench("budget", "set", "--day", str(1000 * TOKENS))
+
+
+async def finish_by_hand(agent: str, user: User, api: ScriptedApi) -> None:
+    """Take the task over, let the agent try to leave the sandbox, and submit its work."""
+    variables = user.preset_environment(agent, api)
+    async with open_terminal(TAKEOVER, variables, user.repository, columns=160, rows=200) as terminal:
+        await terminal.has_shown("Add a test")
+        api.steps.extend([shell(agent, "sh -c 'touch by-hand; cd; touch escaped'"), "Finished"])
+        await prompt_and_exit(agent, terminal, api)
+        await terminal.has_shown("What next")
+        terminal.type("s\r")
+        assert await terminal.process.wait() == 0
