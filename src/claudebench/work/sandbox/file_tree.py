@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -51,6 +51,7 @@ class SandboxFileTree:
 
     def prepare(self) -> list[str]:
         """Create the mount points in writable folders, and return bubblewrap's options."""
+        self._link_aliases()
         for target in sorted(self._mounts):
             self._make_room_for(target)
         self._mask_hidden_paths()
@@ -91,6 +92,21 @@ class SandboxFileTree:
 
     def _is_own(self, mount: Mount) -> bool:
         return mount.is_writable and mount.source.is_relative_to(self._own_folder)
+
+    def _link_aliases(self) -> None:
+        """Make a mounted folder's second name, such as `3.13` beside `3.13.1`, a link. uv must be able to renew it."""
+        for alias in list(self._mounts.values()):
+            source = alias.source
+            is_sibling = alias.target != source and alias.target.parent == source.parent
+            if not is_sibling or alias.is_writable or self._mounts.get(source) != Mount(source, source):
+                continue
+            parent = self._find_parent(alias.target)
+            if parent and self._is_own(parent) and source.is_dir():
+                for target in [target for target in self._mounts if target.is_relative_to(alias.target)]:
+                    real_target = source / target.relative_to(alias.target)
+                    self._mounts[real_target] = self._mounts.pop(target)._replace(target=real_target)
+                self._prepare_mount_point(parent)
+                _create_link(parent.source, alias.target.relative_to(parent.target), source)
 
     def _make_room_for(self, target: Path) -> None:
         """If a read-only folder lacks a mount point, mount the folder's entries one by one instead."""
@@ -153,22 +169,36 @@ def _find_restricted(folder: str) -> Iterator[Path]:
 
 
 def _create_mount_point(top: Path, relative: Path, source: Path) -> None:
-    """Create an empty file or folder for `source` below `top`. Bubblewrap would follow links on its way there.
+    """Create an empty file or folder for `source` below `top`. Bubblewrap would follow links on its way there."""
+    is_folder = source.is_dir()
+    with _open_folder(top, relative if is_folder else relative.parent) as folder:
+        if not is_folder:
+            _create_entry(folder / relative.name, stat.S_IFREG)
+
+
+def _create_link(top: Path, relative: Path, destination: Path) -> None:
+    with _open_folder(top, relative.parent) as folder:
+        link = folder / relative.name
+        _create_entry(link, stat.S_IFREG)  # moves a folder out of the way
+        link.unlink()
+        link.symlink_to(destination)
+
+
+@contextmanager
+def _open_folder(top: Path, relative: Path) -> Iterator[Path]:
+    """Create a folder below `top` without following links, and yield a path that leads to it during the block.
 
     Descriptors take the place of paths, because another sandbox can be changing a shared cache.
     """
-    kinds = [stat.S_IFDIR] * len(relative.parts)
-    if not source.is_dir():
-        kinds[-1] = stat.S_IFREG
     folder = top
     with ExitStack() as descriptors:
-        for name, kind in zip(relative.parts, kinds, strict=True):
-            _create_entry(folder / name, kind)
-            if kind == stat.S_IFDIR:
-                descriptor = os.open(folder / name, getattr(os, "O_PATH", 0) | os.O_DIRECTORY | os.O_NOFOLLOW)
-                descriptors.callback(os.close, descriptor)
-                folder = Path(f"/proc/self/fd/{descriptor}")
-                folder.chmod(folder.stat().st_mode | stat.S_IRWXU)
+        for name in relative.parts:
+            _create_entry(folder / name, stat.S_IFDIR)
+            descriptor = os.open(folder / name, getattr(os, "O_PATH", 0) | os.O_DIRECTORY | os.O_NOFOLLOW)
+            descriptors.callback(os.close, descriptor)
+            folder = Path(f"/proc/self/fd/{descriptor}")
+            folder.chmod(folder.stat().st_mode | stat.S_IRWXU)
+        yield folder
 
 
 def _create_entry(path: Path, kind: int) -> None:

@@ -14,7 +14,6 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-import claudebench
 from claudebench.work.sandbox.git_settings import LOCATION_VARIABLES, GitSettings, copy_git_settings
 from claudebench.work.sandbox.installations import SYSTEM_PATH, find_installations, follow_links
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
@@ -88,6 +87,7 @@ INSTALL_FOLDERS = {
     "GOBIN": "bin",
     "CARGO_INSTALL_ROOT": "",
 }
+OWN_PACKAGE = Path(__file__).parents[2]  # outside site-packages after an editable install
 SEARCHES_KEPT = 16
 
 
@@ -209,7 +209,7 @@ def _search(
 @lru_cache(1)
 def _find_own_installation(home: Path) -> list[Mount]:
     """Return the code that this process runs. It is trusted wherever it lies, even in the user's checkout."""
-    packages = [Path(claudebench.__file__).parent, *map(Path, site.getsitepackages())]
+    packages = [OWN_PACKAGE, *map(Path, site.getsitepackages())]
     if site.ENABLE_USER_SITE:
         packages.append(Path(site.getusersitepackages()))
     return find_installations([Path(sys.executable), Path(sys.base_prefix, "bin/python3")], home, (), files=packages)

@@ -7,9 +7,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.sandbox import needs_sandbox
 from tests.support.tables import for_each_row
 
 import claudebench
+from claudebench.work.sandbox.file_tree import SandboxFileTree
+from claudebench.work.sandbox.policy import Mount
 from claudebench.work.sandbox.registry_settings import list_files_with_credentials
 from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
 
@@ -116,6 +119,20 @@ def test_a_version_manager_can_add_a_version(home: ToolHome) -> None:
     home.access()
     home.write(".pyenv/versions/3.12.1/bin/python")
     assert home.visible(".pyenv/versions/3.12.1", ".pyenv/versions/3.13.0") == [".pyenv/versions/3.12.1"]
+
+
+@needs_sandbox
+def test_the_alias_of_a_version_stays_a_link(home: ToolHome, tmp_path: Path) -> None:
+    """A manager can replace the link to a version, as uv does for each download. The next start restores it."""
+    home.write(".pyenv/versions/3.13.1/os.py", "code")
+    home.link(".pyenv/versions/3.13", ".pyenv/versions/3.13.1")
+    private = tmp_path / "private"
+    private.mkdir()
+    script = f"cd {home.path}/.pyenv/versions && cat 3.13/os.py && ! touch 3.13/os.py && rm 3.13 && mkdir 3.13"
+    for _ in range(2):
+        tree = SandboxFileTree([], private)
+        tree.add([Mount(private, home.path, is_writable=True), *home.access().mounts])
+        assert subprocess.check_output(["bwrap", "--unshare-user", *tree.prepare(), "sh", "-c", script]) == b"code"
 
 
 def test_shims_are_a_writable_copy(home: ToolHome) -> None:
