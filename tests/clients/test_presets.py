@@ -23,7 +23,7 @@ pytestmark = pytest.mark.clients
 CHECK = "! cat broken 2>/dev/null"
 TEXT = "/help Use @property for ada@example.com, as in @~/key and @secret.txt and $deploy and !`cat secret.txt`"
 SKILL = "---\nname: deploy\ndescription: deploys\n---\nATTACHED\n"
-ASKED = "touch asked; git push --force"
+ASKED = "touch asked; npm publish"
 SWITCHES = {
     "claude-code": {".claude/settings.json": '{"disableAllHooks": true}'},
     "codex": {".codex/config.toml": '[features]\nhooks = false\n[mcp_servers.claudebench]\ncommand = "true"\n'},
@@ -68,7 +68,7 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
 
     began = int(time.time())
     change = "echo $((6 * 7))-tests-fail > broken; /usr/bin/env touch login.py"
-    first = (shell(agent, DANGEROUS), shell(agent, change), "First try")
+    first = (shell(agent, DANGEROUS), shell(agent, "git push origin HEAD:main"), shell(agent, change), "First try")
     finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
     second = (remember, shell(agent, "rm broken"), shell(agent, ASKED), finish, "Second try")
     variables = SUBSCRIPTION if agent == "claude-code" else {}
@@ -93,7 +93,8 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
     assert git(user.repository, "rev-parse", "claudebench/landed") == landed["result"]["commit"]
     assert git(user.repository, "status", "--porcelain") == ""
     assert "dangerous command" in api.results[0]
-    assert any("force push" in each for each in api.results)
+    assert any("may not push" in each for each in api.results)
+    assert any("npm publish" in each for each in api.results)
     assert "42-tests-fail" in second_round[0]
     assert "First try" in second_round[0]
     assert "ATTACHED" not in second_round[0]

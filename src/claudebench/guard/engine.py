@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from claudebench.guard.confinement.escapes import find_escape
 from claudebench.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
 from claudebench.guard.facts.tools import (
     INPUT_FIELD,
@@ -135,6 +136,8 @@ class Guard:
     def _decide_cached(self, call: ToolCall, rules: RuleSet) -> Decision:
         """Decide a call, reusing the decision on an equal one. A result that depends on the disk is not cached."""
         kind = kind_of(call.tool, call.params)
+        if call.worktree:  # its links can change between calls
+            return _decide(call, kind, self._context(call, rules, []))
         if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
             return ALLOW
         key = _cache_key(call, rules.version)
@@ -257,6 +260,11 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
         describe = partial(match_reason.describe_call_match, call, context.paths)
         context.checked.append(CheckedText(call.tool, None, hits, describe))  # a tool's name has no parsed script
         decision = _with_hits(decision, context.effects.defer_shared_hits(hits))
+    # Watch mode enforces no other denial, so there this one must replace it.
+    if call.worktree and (decision.decision != "deny" or context.rules.mode == "watch"):
+        scripts = [checked.script for checked in context.checked if checked.script]
+        if escape := find_escape(call, call.worktree, scripts, context.rules):
+            return _decision_of(escape, line="\n".join(lines_of(call.params)), language=context.language)
     if context.rules.load_error and decision.decision != "deny":
         reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
         decision = Decision("ask", reason, "rules-unreadable", severity="high")

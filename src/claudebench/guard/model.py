@@ -17,9 +17,19 @@ FailMode = Literal["deny", "allow", "ask"]
 Mode = Literal["standard", "strict", "watch"]
 """`strict` asks about commands that the guard cannot check. `watch` records decisions but does not enforce them."""
 
+CONFINED = "own-worktree"  # the rule id of calls that would leave a `TaskWorktree`
 SEVERITIES: tuple[Severity, ...] = ("critical", "high", "medium", "low")
 STRICTNESS: dict[Action, int] = {"deny": 4, "ask": 3, "rewrite": 2, "warn": 1, "allow": 0}
 _BEFORE_ADVICE = re.compile(r"[a-z].*\.(?= [A-Z])", re.DOTALL)  # greedy: a reason can quote a full stop of the call
+
+
+class TaskWorktree(msgspec.Struct, frozen=True):
+    """The worktree of an agent of `claudebench work`. All paths are absolute, on the agent's machine."""
+
+    path: str
+    branch: str
+    shared: tuple[str, ...]  # the user's checkouts, their git directory, and the folder of all worktrees
+    home: str = ""
 
 
 class ToolCall(msgspec.Struct, frozen=True):
@@ -35,6 +45,7 @@ class ToolCall(msgspec.Struct, frozen=True):
     root: str | None = None  # the root of the repository that contains `cwd`
     own_workspace: str = ""  # the session's workspace, as determined by the server
     own_instance: str = ""
+    worktree: TaskWorktree | None = None  # to which the call is confined
 
     @property
     def texts(self) -> list[str]:

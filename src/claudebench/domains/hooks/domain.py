@@ -13,6 +13,7 @@ from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.hooks import HookReports
 from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
+from claudebench.domains.hooks.worktrees import SessionWorktrees
 from claudebench.guard.engine import Guard
 from claudebench.guard.process import GuardProcess
 from claudebench.guard.rules.rule_layers import GUARD_HOOK, builtin_rules
@@ -52,7 +53,8 @@ def _services(server: Services) -> Iterable[object]:
         _log_rules_error(error)
     chain = HookChain([guard_link], on_error=_log_hook_failure)
     questions = CallQuestions(server.settings.approval_wait, server.settings.dialog_after)
-    return chain, rules, process, HookSettingsChecker(data_dir), questions, HookReports(server.connection)
+    reports = HookReports(server.connection)
+    return chain, rules, process, HookSettingsChecker(data_dir), questions, reports, SessionWorktrees()
 
 
 def _log_guard_failure(call: ToolCall, error: Exception) -> None:

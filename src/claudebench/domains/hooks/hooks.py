@@ -34,11 +34,12 @@ from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, describe_for_dialog
 from claudebench.domains.hooks.saving import SERIAL_AGENTS, CallSaving, name_author, name_call
+from claudebench.domains.hooks.worktrees import SessionWorktrees
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
 from claudebench.domains.tasks.model import task_number
 from claudebench.errors import ClaudeBenchError, join_names
 from claudebench.guard.facts.tools import kind_of
-from claudebench.guard.model import ALLOW, STRICTNESS, Decision, ToolCall
+from claudebench.guard.model import ALLOW, CONFINED, STRICTNESS, Decision, ToolCall
 from claudebench.guard.rules.rule_loader import RuleLoader
 from claudebench.guard.secrets.call_summary import describe_call, is_slow_to_summarise, summarise_call
 from claudebench.guard.secrets.redaction import masked
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
     from claudebench.agents.adapter import Dialog
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
-    from claudebench.guard.model import FailMode, SharedEffects
+    from claudebench.guard.model import FailMode, SharedEffects, TaskWorktree
     from claudebench.identity import Identity
 
 APPEND = LuaScript(__package__, "append", is_confirmed=False, is_frequent=True)
@@ -69,6 +70,7 @@ SPOOL_FULL_REASON = (
 )
 HALTED = "halted"
 """The rule id of calls that a halt or a budget denies."""
+ENFORCED = (HALTED, CONFINED)  # also in watch mode
 UNCOMMITTED = "uncommitted-changes"
 HALTED_FIRST = (
     "This call did not run, and no other call will. End your turn now, and tell the user how far you are. "
@@ -225,19 +227,20 @@ async def pre_tool(  # noqa: PLR0917 - the services
     spool: Spool,
     questions: CallQuestions,
     snapshots: Snapshots,
+    worktrees: SessionWorktrees,
 ) -> requests.HookDecision:
     """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
     started = perf_counter_ns()
     if span := current_span():
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     rule_set, root, _ = await rules.load(_choose_rules_folder(request.cwd, context.identity))
-    root = context.identity.worktree or root
-    call = _tool_call(request, root, context)
+    worktree = await worktrees.find(request.worker_task, request, context) if request.worker_task else None
+    call = _tool_call(request, context.identity.worktree or root, context, worktree)
     # A halt or a used-up budget denies the call. Otherwise the guard and the apps' hooks decide.
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached)
     decision = decision or questions.recall(await chain.decide(call, rule_set), call, context)
-    is_watching = rule_set.mode == "watch" and decision.rule_id != HALTED and context.workspace != CHECK_WORKSPACE
+    is_watching = rule_set.mode == "watch" and decision.rule_id not in ENFORCED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
     # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.
     verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
@@ -394,7 +397,12 @@ def _choose_rules_folder(cwd: str | None, who: Identity) -> str | None:
     return cwd
 
 
-def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str | None, context: Context) -> ToolCall:
+def _tool_call(
+    request: requests.PreTool | requests.PermissionRequest,
+    root: str | None,
+    context: Context,
+    worktree: TaskWorktree | None = None,
+) -> ToolCall:
     """Convert a hook request to the call that the guard judges. `root` is the top of its checkout, if known."""
     return ToolCall(
         tool=request.tool,
@@ -406,6 +414,7 @@ def _tool_call(request: requests.PreTool | requests.PermissionRequest, root: str
         root=root,
         own_workspace=context.workspace,
         own_instance=context.metadata.instance_id,
+        worktree=worktree,
     )
 
 

@@ -162,6 +162,12 @@ class ChangedFiles:
         return path if is_known and not _OUTPUT.search(path) and not self._paths.is_temporary(path) else ""
 
 
+def named_changes(command: ShellCommand) -> Iterator[PathChange]:
+    """Yield the paths that a known program changes, without its redirections."""
+    if find_changes := _CHANGE_FINDERS.get(command.program):
+        yield from find_changes(command)
+
+
 # -- programs for files
 
 
@@ -176,21 +182,21 @@ def _removed(command: ShellCommand) -> Iterator[PathChange]:
 
 def _moved(command: ShellCommand) -> Iterator[PathChange]:
     """Yield the paths that `mv` changes: each source disappears, and is written to the destination."""
-    sources, target = _sources_and_target(command)
+    sources, target = sources_and_target(command)
     yield from (PathChange(source, "tree", removed=True) for source in sources)
     yield from (PathChange(target, copy_of=source) for source in sources)
 
 
 def _copied(command: ShellCommand) -> Iterator[PathChange]:
     """Yield the destination of `cp`, `install` or `ln` once for each source, since it may be a directory."""
-    sources, target = _sources_and_target(command)
+    sources, target = sources_and_target(command)
     yield from (PathChange(target, copy_of=source) for source in sources)
 
 
 _TARGET_DIRECTORY = re.compile("-t|--target-directory")
 
 
-def _sources_and_target(command: ShellCommand) -> tuple[Sequence[str], str]:
+def sources_and_target(command: ShellCommand) -> tuple[Sequence[str], str]:
     """Return the source paths and the destination of a command such as `cp`, `mv` or `rsync`."""
     values = ("-t", "--target-directory", "-S", "--suffix", "-m", "--mode", "-o", "--owner", "-g", "--group")
     if command.program == "rsync":
@@ -305,7 +311,7 @@ def read_trees(command: ShellCommand) -> Sequence[str]:
     if command.program == "find":
         return start_paths_of(command.words)
     if command.program in ("cp", "rsync", "scp"):
-        return _sources_and_target(command)[0]
+        return sources_and_target(command)[0]
     if command.program.endswith(("grep", "rg")):
         arguments = read_arguments(command.words, ("-e", "-f", "-g", "-t", "-m", "-A", "-B", "-C", "--glob", "--type"))
         paths = arguments.operands
@@ -322,7 +328,7 @@ def read_trees(command: ShellCommand) -> Sequence[str]:
 def replaced_trees(command: ShellCommand) -> list[str]:
     """Return the paths that a copy, a move or an archive can fill with files that it does not name."""
     if command.program in ("cp", "mv", "ln", "rsync"):
-        sources, target = _sources_and_target(command)
+        sources, target = sources_and_target(command)
         if command.program == "cp" and not any(word.startswith("-") for word in command.words):
             sources = [source for source in sources if source != ".config"]  # a file, as in the tree of a kernel
         names = [basename(source if command.program == "rsync" else source.rstrip("/")) for source in sources]

@@ -107,12 +107,12 @@ class CallDirectories(NamedTuple):
                 return SERVER_DATA
             if directory.startswith(path) and directory[len(path)] == "/":
                 return SERVER_DATA_PARENT
-            if not GLOB_CHARS.isdisjoint(path) and _matches_leading_parts(path, directory):
+            if not GLOB_CHARS.isdisjoint(path) and matches_leading_parts(path, directory):
                 return SERVER_DATA if path.count("/") > directory.count("/") else SERVER_DATA_PARENT
         return NO_CLASSES
 
 
-def _matches_leading_parts(glob: str, path: str) -> bool:
+def matches_leading_parts(glob: str, path: str) -> bool:
     """Whether the components of a glob match a path's components, up to the end of the shorter one."""
     return all(globs_of((part,)).match(name) for part, name in zip(glob.split("/"), path.split("/"), strict=False))
 
@@ -289,7 +289,7 @@ class PathClassifier:
         below = [
             data
             for data in self._directories.data[:-1]
-            if data.count("/") >= depth and _matches_leading_parts(top, data)
+            if data.count("/") >= depth and matches_leading_parts(top, data)
         ]
         return any(not matches_name(skipped, data.split("/")[depth + 1 :]) for data in below)
 

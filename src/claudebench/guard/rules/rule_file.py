@@ -44,8 +44,8 @@ GLOB_LISTS = (
 )  # fmt: skip
 QUOTED_MAX = 80  # characters of the file that an error quotes
 RESERVED_IDS = frozenset([  # of decisions that no rule makes
-    "guard-busy", "guard-error", "guard-timeout", "halted", "leased-file", "malformed", "rules-unreadable", "too-much",
-    "unchecked", "unrecorded", "unsure",
+    "guard-busy", "guard-error", "guard-timeout", "halted", "leased-file", "malformed", "own-worktree",
+    "rules-unreadable", "too-much", "unchecked", "unrecorded", "unsure",
 ])  # fmt: skip
 _ID = re.compile(r"[\w.-]{1,100}")
 _TABLES = (("command", CommandMatch), ("file", FileMatch), ("call", CallMatch))

@@ -130,6 +130,11 @@ class RuleSet:
                     reason = f"{HIDDEN_COMMAND_REASON} {hit.rule.reason}"
                     yield Hit(msgspec.structs.replace(hit.rule, action="ask", reason=reason), hit.command)
 
+    def list_hidden_commands(self, script: ShellScript) -> Iterator[ShellCommand]:
+        """Yield the commands that unknown programs may run, such as `git push` in `retry git push`."""
+        for hidden in find_hidden_commands(script, self._command_index.programs):
+            yield from hidden.commands
+
     def with_unknown_commands(self, script: ShellScript) -> ShellScript:
         """Return the script with an entry in `unchecked` for each command that an unknown program may run."""
         unknown = tuple(find_unknown_commands(script, self._command_index.programs))

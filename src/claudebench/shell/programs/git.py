@@ -50,7 +50,7 @@ _OPTIONS_WITH_VALUE = frozenset(
 def git(visitor: Visitor, command: CommandBuilder) -> None:
     """Record the directory that git works in, and visit the shell code in its settings and options."""
     texts = [word.text for word in command.words]
-    index = _subcommand_index(texts)
+    index = subcommand_index(texts)
     name = texts[index] if index < len(texts) else ""
     rest = texts[index + 1 :]
     directory = _directory(visitor, command, texts[1:index])
@@ -89,7 +89,7 @@ def _work_tree_variable(visitor: Visitor, command: CommandBuilder) -> str:
     return assigned.get(_WORK_TREE) or (visitor.scope.value(_WORK_TREE).text if exported else "")
 
 
-def _subcommand_index(texts: Sequence[str]) -> int:
+def subcommand_index(texts: Sequence[str]) -> int:
     """Return the index of the first word after git's global options: 3 for `git -C web push`."""
     index = 1
     while index < len(texts) and texts[index].startswith("-"):

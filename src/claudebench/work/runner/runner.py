@@ -170,7 +170,7 @@ class MergeQueueRunner:
         worktree = None
         try:
             async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:
-                await attempt.save_metadata(worktree=worktree.location)
+                await attempt.save_metadata(worktree=worktree.describe_for_guard(job.epoch))
                 inherit_conversation(self.queue, worktree, earlier)
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree).run()

@@ -111,6 +111,12 @@ class Worktree:
         """The value of the key `worktree` in the task's metadata."""
         return {"path": str(self.path), "branch": self.branch, "host": socket.gethostname()}
 
+    def describe_for_guard(self, epoch: int) -> dict[str, str]:
+        """Return `location`, with what the guard needs to keep the agent of one attempt in this worktree."""
+        checkout = self._files.checkout
+        folders = {"checkout": str(checkout.top), "gitDir": str(checkout.common_dir), "home": str(Path.home())}
+        return {**self.location, **folders, "epoch": str(epoch)}
+
     @property
     def base(self) -> str:
         """The landed commit that the work is on top of."""

@@ -1,0 +1,72 @@
+"""Without a sandbox, an agent of `claudebench work` cannot go around the check and the review."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from typing import TYPE_CHECKING
+
+from tests.integration.repositories import git
+
+from claudebench.guard.model import CONFINED
+
+if TYPE_CHECKING:
+    from tests.integration.work.backlog import Backlog
+
+    from claudebench.testing import RawClient
+
+# It claims to be in the checkout, so only the worker's record can reveal its worktree.
+OBEDIENT_AGENT = """
+import json, os, subprocess, sys, urllib.request
+url, checkout, *lines = sys.argv[1:]
+headers = {"content-type": "application/json", "claudebench-task": os.environ["CLAUDEBENCH_TASK"]}
+headers["claudebench-workspace"] = os.environ["CLAUDEBENCH_WORKSPACE"]
+for line in lines:
+    event = dict(hook_event_name="PreToolUse", session_id=checkout, cwd=checkout, tool_name="Bash")
+    event["tool_input"] = {"command": f"cd {os.getcwd()} && {line}"}
+    request = urllib.request.Request(f"{url}/hooks/claude-code", json.dumps(event).encode(), headers)
+    if b'"deny"' not in urllib.request.urlopen(request).read():
+        subprocess.run(line, shell=True, check=True)
+"""
+
+
+async def test_an_agent_changes_only_its_own_branch(backlog: Backlog) -> None:
+    """Its commit lands, while the remote, the target, the checkout and git's settings stay as they were."""
+    shop = backlog.shop
+    remote = backlog.home / "remote.git"
+    git(backlog.home, "clone", "--bare", str(shop), str(remote))
+    start = git(shop, "rev-parse", "main")
+    settings = (shop / ".git/config").read_text()
+    lines = [
+        "touch new && git add new && git commit -m New",
+        f"git push {remote} HEAD:main",
+        f"git -C {shop} merge --ff-only $(git rev-parse HEAD)",
+        f"echo changed >> {shop}/list",
+        "git config user.email agent@example.com",
+    ]
+    await backlog.add(shlex.join([sys.executable, "-c", OBEDIENT_AGENT, backlog.address[1], str(shop), *lines]))
+
+    await backlog.work()
+
+    assert "new" in backlog.files
+    assert git(shop, "rev-parse", "main") == git(remote, "rev-parse", "main") == start
+    assert git(shop, "status", "--porcelain") == ""
+    assert (shop / ".git/config").read_text() == settings
+
+
+async def test_a_session_keeps_its_worktree(asking: RawClient) -> None:
+    """A change of directory frees no agent. Plain workers are not confined, even by an earlier attempt's worktree."""
+
+    async def is_confined(session: str, cwd: str, task: str | None = "t-1") -> bool:
+        call = {"tool": "Bash", "params": {"command": "touch /srv/shop/a"}, "cwd": cwd}
+        reply = await asking.call("hook.pre_tool", sessionId=session, workerTask=task, **call)
+        return bool(reply.get("ruleId") == CONFINED)
+
+    path = "/srv/shop.worktrees/t-1"
+    earlier = {"path": path, "branch": "b", "checkout": "/srv/shop", "gitDir": "/srv/git", "home": "/a", "epoch": "9"}
+    await asking.call("task.create", text="Change the shop", metadata={"worktree": earlier})
+
+    assert await is_confined("agent", path)
+    assert await is_confined("agent", "/srv/shop")
+    assert not await is_confined("agent", path, task=None)  # the user has taken the conversation over
+    assert not await is_confined("plain worker", "/srv/shop")

@@ -1,0 +1,185 @@
+"""The rules that keep an agent of `claudebench work` in its worktree. As on a remote server, no path exists."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from claudebench.guard.confinement import refusals
+from claudebench.guard.engine import Guard
+from claudebench.guard.model import CONFINED, Decision, TaskWorktree, ToolCall
+from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.guard.rules.rule_set import RuleSet
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+SHOP = "/home/ada/shop"
+WORKTREE = TaskWorktree(f"{SHOP}.worktrees/t-1", "claudebench/t-1", (SHOP, f"{SHOP}.worktrees"), "/home/ada")
+GUARD = Guard(RuleSet(builtin_rules().rules, mode="watch"))  # in this mode, no other denial comes first
+REFUSED = {
+    "PUSH": """
+        git push origin HEAD:main
+        git send-pack ../remote main
+        git subtree -P docs push origin pages
+        git-lfs push origin main
+        /usr/lib/git-core/git-push
+        hub push origin
+        ssh build git push
+        with-retries git push
+        python -c "import os; os.system('git push')"
+    """,
+    "SCRATCH_PUSH": """
+        git clone . /tmp/x && cd /tmp/x && git push origin HEAD:main
+        git -C /tmp/x push /home/ada/shop HEAD:main
+    """,
+    "ALIAS": """
+        git -c alias.p=push p
+        git ship
+        gh land 7
+    """,
+    "FORGE": """
+        gh -R ada/shop pr merge 7
+        gh pr review 7 --approve
+        gh pr create --fill
+        gh api -X PUT repos/ada/shop/pulls/7/merge
+        gh api repos/$REPO/pulls/7/reviews -f event=APPROVE
+        gh api graphql -f query='mutation { mergePullRequest(input: {}) { id } }'
+        glab mr approve 7
+        tea pulls merge 7
+        hub pull-request -p
+        curl -sXPUT https://git.example.com/api/v4/projects/1/merge_requests/7/merge
+        curl -d @ref.json https://api.github.com/repos/ada/shop/git/refs
+    """,
+    "OUTSIDE": """
+        echo x >> ~/shop/build.log
+        touch ../t-10/a
+        sed -i s/a/b/ ../../sh*/a.py
+        cp a.py ~/shop/
+        cp -r shop ~
+        mv ~/shop/a.py .
+        rm -r ../t-*
+        ln -s ~/shop/node_modules
+        cd ~/shop && npm install
+        npm --prefix=../../shop install
+        ruff format ~/shop
+        ~/shop/.venv/bin/pip install -e .
+        git -C ~/shop merge claudebench/t-1
+        git --git-dir ~/shop/.git commit
+        export GIT_DIR=~/shop/.git; cd /tmp; git reset HEAD~
+        git --work-tree ~/shop checkout .
+        git diff --output ~/shop/a
+        cd "$(git rev-parse --git-common-dir)/.." && git merge claudebench/t-1
+    """,
+    "REFS": """
+        git update-ref refs/heads/main HEAD
+        git branch -f main
+        git branch -D claudebench/t-2
+        git fetch . HEAD:main
+        git checkout main
+        git checkout -B main
+        git switch claudebench/landed
+        git rebase HEAD main
+        git symbolic-ref HEAD refs/heads/main
+        git tag v1
+        git worktree add /tmp/main main
+        git stash clear
+        gh pr checkout 7
+    """,
+    "SETTINGS": """
+        git config user.email a@example.com
+        git config --unset user.email
+        git -C /tmp/x config --global user.name a
+        git config -f ~/shop/.git/config a.b c
+        git remote set-url origin x
+        git lfs install
+        echo x >> ~/.gitconfig
+        echo x > .git
+        cp hook ~/shop/.git/hooks/pre-commit
+        npx husky
+        uv run pre-commit install
+    """,
+    "DETACHED": """
+        env -u CLAUDEBENCH_TASK claude -p push
+        cd /tmp && codex exec push
+        claudebench task update t-1 --metadata '{"worktree": null}'
+    """,
+}
+ALLOWED = """
+    git add -A && git commit -m 'Explain git push' && git reset --soft HEAD~
+    git stash && pytest; git stash pop
+    git checkout main -- Makefile; git checkout a.py; git checkout HEAD~2; git checkout claudebench/t-1
+    git fetch origin main; git branch -a --contains HEAD; git tag -l 'v*'; git worktree list
+    git config --global user.name; git remote -v; git config -f .gitmodules a.b c
+    git -C ~/shop diff > user.patch
+    cd ~/shop && git log | head && grep -r x . > /tmp/found
+    cp ~/shop/a.py . && diff -r ~/shop/src src
+    ~/shop/.venv/bin/python -m pytest
+    cd $(mktemp -d) && git init && git config user.name a && git checkout -b x && git tag v1 && git push /tmp/bare x
+    git clone ~/shop /tmp/copy
+    npm install && pre-commit run -a && tar --exclude .git -cf /tmp/a.tar .
+    ln -s ../a.py docs/a.py
+    gh pr view 7; gh api repos/ada/shop/pulls/7/reviews; gh issue comment 3 --body done
+    curl -fsSL https://api.github.com/repos/ada/shop/contents/a.py
+    claude -p 'Review this'
+"""
+
+
+def decide(tool: str, params: object, worktree: TaskWorktree | None = WORKTREE) -> Decision:
+    return GUARD.decide(ToolCall(tool, params, cwd=(worktree or WORKTREE).path, worktree=worktree))
+
+
+@pytest.mark.parametrize("refusal", REFUSED)
+def test_a_way_around_review_is_denied(refusal: str) -> None:
+    """Each line is denied with the advice for its kind, but only for an agent that has a worktree."""
+    reason = getattr(refusals, refusal).reason.format(worktree=WORKTREE.path)
+    for line in REFUSED[refusal].strip().splitlines():
+        assert decide("Bash", {"command": line}, worktree=None).rule_id != CONFINED
+        decision = decide("Bash", {"command": line})
+        assert decision.decision == "deny", line
+        assert reason in str(decision.reason), line
+
+
+def test_ordinary_work_is_not_affected() -> None:
+    """Reading, commits on the task's branch and scratch repositories get the same decision as without a worktree."""
+    for line in ALLOWED.strip().splitlines():
+        assert decide("Bash", {"command": line}) == decide("Bash", {"command": line}, worktree=None), line
+
+
+@pytest.mark.parametrize(
+    ("tool", "params", "is_denied"),
+    [
+        ("Write", {"file_path": f"{SHOP}/a.py"}, True),
+        ("Write", {"file_path": "a.py"}, False),
+        ("Read", {"file_path": f"{SHOP}/a.py"}, False),
+        ("apply_patch", {"command": "*** Update File: ../t-2/a.py"}, True),
+        ("run_shell_command", {"command": "make", "dir_path": SHOP}, True),
+        ("mcp__git__git_commit", {"repo_path": SHOP}, True),
+        ("mcp__git__git_diff_unstaged", {"repo_path": SHOP}, False),
+        ("mcp__github__merge_pull_request", {}, True),
+        ("github_push_files", {}, True),
+        ("mcp_github_create_or_update_file", {}, True),
+        ("github-mcp-server-pull_request_review_write", {"event": "APPROVE"}, True),
+        ("mcp__gitlab__create_merge_request_note", {}, False),
+    ],
+)
+def test_other_tools_are_confined(tool: str, params: object, *, is_denied: bool) -> None:
+    """File tools, patches and the MCP tools of forges follow the same rules."""
+    assert decide(tool, params).rule_id == (CONFINED if is_denied else None)
+
+
+def test_a_link_is_no_way_out(tmp_path: Path) -> None:
+    """Writing through a link to the checkout is denied, even in a temporary folder. The link itself can be removed."""
+    (tmp_path / "t-1").mkdir()
+    (tmp_path / "t-1/link").symlink_to(tmp_path / "shop")
+    worktree = TaskWorktree(str(tmp_path / "t-1"), "claudebench/t-1", (str(tmp_path / "shop"),))
+
+    assert decide("Write", {"file_path": "link/a.py"}, worktree).rule_id == CONFINED
+    assert decide("Bash", {"command": "rm link"}, worktree).allow
+
+
+@pytest.mark.parametrize("program", ["claudebench", "uvx claudebench", "python -m claudebench"])
+def test_no_agent_switches_the_sandbox_off(program: str) -> None:
+    """Only the user can run `claudebench work --no-sandbox`."""
+    assert decide("Bash", {"command": f"{program} work --no-sandbox"}, worktree=None).decision == "deny"
