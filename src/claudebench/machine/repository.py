@@ -19,6 +19,7 @@ from claudebench.machine.spelling import stored_path
 
 PROJECT_FILE = "claudebench.toml"
 SMALL_FILE_BYTES = 4096
+PRIVATE_SETTINGS = "private-settings"  # stands in for the shared git directory while a task's programs run
 CONFIG_BYTES = 65_536  # `git clone` writes the origin at the start of the file
 PARENTS = 100  # directory levels searched for a repository
 ORIGIN_SECTION = re.compile(r'\[remote\s+"origin"\]', re.IGNORECASE)
@@ -102,6 +103,8 @@ def find_git_directory(folder: str) -> str:
     if not os.path.isfile(os.path.join(path, "HEAD")):
         return ""
     common_dir = read_start(os.path.join(path, "commondir")).strip()  # '' except in a linked worktree
+    if common_dir == PRIVATE_SETTINGS:
+        common_dir = "../.."
     return os.path.realpath(os.path.join(path, common_dir))
 
 

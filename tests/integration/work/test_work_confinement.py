@@ -44,7 +44,8 @@ async def test_an_agent_changes_only_its_own_branch(backlog: Backlog) -> None:
         f"echo changed >> {shop}/list",
         "git config user.email agent@example.com",
     ]
-    await backlog.add(shlex.join([sys.executable, "-c", OBEDIENT_AGENT, backlog.address[1], str(shop), *lines]))
+    agent = shlex.join([sys.executable, "-c", OBEDIENT_AGENT, backlog.address[1], str(shop), *lines])
+    await backlog.add(f"git config core.hooksPath .husky; {agent}")  # as `npm install` does, unseen by the guard
 
     await backlog.work()
 

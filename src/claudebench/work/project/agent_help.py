@@ -202,7 +202,8 @@ async def _run_program(
     assignment = Assignment(job.task, folder, prompt=job.task["description"], sandbox=files.sandbox)
     environment = {**files.environment, "PWD": str(folder)}
     try:
-        ending = await runner.run_once(job, program, assignment, environment, [files.lock])
+        with files.protect_settings():
+            ending = await runner.run_once(job, program, assignment, environment, [files.lock])
     except (FailTask, Unguarded) as error:
         return str(error)
     except (ProgramNotStarted, TaskInterrupted) as error:

@@ -192,8 +192,11 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     attempt.reporter.set_stage(job, stage, program.name)
     job.note(f"{program.name} starts {stage}")
     try:
-        async with reporting_changed_files(attempt, worktree):
-            ending = await attempt.programs.run_once(job, program, assignment, worktree.environment, [worktree.lock])
+        with worktree.files.protect_settings():
+            async with reporting_changed_files(attempt, worktree):
+                ending = await attempt.programs.run_once(
+                    job, program, assignment, worktree.environment, [worktree.lock]
+                )
     except Unguarded as error:
         if previous_agent:  # the task's own change is the likely cause, so other tasks can continue
             raise FailTask(str(error)) from None

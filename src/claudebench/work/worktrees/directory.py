@@ -16,7 +16,7 @@ import os
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 from stat import S_ISDIR
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -395,8 +395,12 @@ class WorktreeDirectory:
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
             return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
         environment = {**self.environment, "PWD": str(self.path / project.directory)}
-        with nullcontext() if self.sandbox else private_settings(self.git_dir, self.checkout.common_dir):
+        with self.protect_settings():
             return await self.run_shell(command, environment, project.timeout_s, on_output)
+
+    def protect_settings(self) -> AbstractContextManager[None]:
+        """Keep programs from changing the user's git settings and hooks during a block. A sandbox already does."""
+        return nullcontext() if self.sandbox else private_settings(self.git_dir, self.checkout.common_dir)
 
     async def run_shell(
         self,

@@ -1,4 +1,4 @@
-"""Keeps the setup and the check from changing the user's `.git/config` and `.git/hooks`.
+"""Keeps the setup, the agent and the check from changing the user's `.git/config` and `.git/hooks`.
 
 All worktrees share both, and `npm ci` often installs hooks that name the worktree in which it ran. While they run,
 the worktree's `commondir` (see gitrepository-layout) is a directory with a copy of the settings, no hooks, and links
@@ -12,11 +12,12 @@ import shutil
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
+from claudebench.machine.repository import PRIVATE_SETTINGS
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-FOLDER = "private-settings"
 PRIVATE = frozenset({"config", "hooks", "info"})  # lefthook records in `info` which hooks it has installed
 CREATED_ON_DEMAND = frozenset({"packed-refs", "shallow"})  # git creates them through a dangling link
 HOOKS_PATH = re.compile(rb"(?im)^[ \t]*hookspath[ \t]*=.*$")
@@ -28,7 +29,7 @@ NO_PRUNING = b"\n[extensions]\npreciousObjects = true\n[gc]\nauto = 0\n[maintena
 @contextmanager
 def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
     """Discard the changes that programs in a worktree make to git's settings and hooks during the block."""
-    private = git_dir / FOLDER
+    private = git_dir / PRIVATE_SETTINGS
     shutil.rmtree(private, ignore_errors=True)
     (private / "hooks").mkdir(parents=True)
     (private / "config").touch(0o600)  # a remote's URL can contain a password
@@ -40,12 +41,15 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
         (private / name).symlink_to(common_dir / name)
     # `git clone .` refuses to copy a linked `objects`. If it finds this file, it fetches instead. Nothing reads it.
     (git_dir / "shallow").touch()
-    _set_common_dir(git_dir, FOLDER)
+    _set_common_dir(git_dir, PRIVATE_SETTINGS)
     try:
         yield
     finally:
         with suppress(FileNotFoundError):  # the command has removed the worktree
             _set_common_dir(git_dir, "../..")
+        if "lfs" not in shared:  # an agent may have added the repository's first LFS file
+            with suppress(OSError):
+                shutil.copytree(private / "lfs", common_dir / "lfs", symlinks=True, dirs_exist_ok=True)
         shutil.rmtree(private, ignore_errors=True)
 
 
