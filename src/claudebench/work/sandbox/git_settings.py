@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.git import environment as git_environment
+from claudebench.work.git import format_setting
 from claudebench.work.sandbox.installations import follow_links
 from claudebench.work.sandbox.registry_settings import SettingsCopy, expand_path
 from claudebench.work.sandbox.variables import is_secret, remove_logins
@@ -47,7 +48,7 @@ def copy_git_settings(environment: Mapping[str, str], checkout: Path, untrusted:
     for key, value in _read_global_settings(environment, checkout, untrusted):
         if LEFT_OUT.fullmatch(key) or is_secret(key, value):
             continue
-        sections.append(_format_setting(key, value))
+        sections.append(format_setting(key, value) + "\n")
         if FILE_SETTING.fullmatch(key):
             files.append(expand_path(value, environment))
         elif key == "core.hookspath":
@@ -71,15 +72,3 @@ def _read_global_settings(
         if scope == "global" and follow_links(Path(origin.removeprefix("file:")), untrusted):
             settings.append((key, value if has_value else "true"))
     return settings
-
-
-def _format_setting(key: str, value: str) -> str:
-    section, _, rest = key.partition(".")
-    subsection, _, name = rest.rpartition(".")
-    header = f"{section} {_quote(subsection)}" if subsection else section
-    return f"[{header}]\n\t{name} = {_quote(value)}\n"
-
-
-def _quote(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return f'"{escaped}"'
