@@ -85,6 +85,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("soak")
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Start with the model tests. One of their files takes minutes, and would otherwise run alone at the end."""
+    items.sort(key=lambda item: not item.nodeid.startswith("tests/model/"))
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
     """Hide modules and tests from the garbage collector, which would stop a test for half a second to visit them."""
