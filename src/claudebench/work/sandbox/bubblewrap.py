@@ -13,6 +13,7 @@ from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.sandboxes import register_sandbox, sandbox_mark
+from claudebench.work.sandbox.ports import PortRules, open_port_rules
 from claudebench.work.sandbox.remedies import advise_installation, advise_on_namespaces
 
 if TYPE_CHECKING:
@@ -46,11 +47,12 @@ class ConfinedCommand(NamedTuple):
     environment: Mapping[str, str]
     start_file: int
     registration: int
+    port_rules: PortRules | None
 
     @property
     def descriptors(self) -> tuple[int, ...]:
         """The open files to pass on. The program in the sandbox gets none of them."""
-        return self.start_file, self.registration
+        return self.start_file, self.registration, *(self.port_rules or ())
 
     @property
     def has_started(self) -> bool:
@@ -67,16 +69,20 @@ def confine(
     if not bubblewrap:
         raise SandboxNotStarted(find_sandbox_problem())
     capabilities = ROOT_CAPABILITIES if os.geteuid() == 0 else ()
-    with TemporaryFile() as start_file, register_sandbox() as registration:
-        fields = [str(sandbox_mark()), str(directory), *(f"{name}={value}" for name, value in environment.items())]
+    with TemporaryFile() as start_file, register_sandbox() as registration, open_port_rules() as port_rules:
+        ruleset = str(port_rules.ruleset) if port_rules else ""
+        seccomp = ("--seccomp", str(port_rules.seccomp)) if port_rules else ()
+        assignments = [f"{name}={value}" for name, value in environment.items()]
+        fields = [str(sandbox_mark()), ruleset, str(directory), *assignments]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
         entry = (os.path.realpath(sys.executable), "-P", "-S", str(ENTRY), str(start_file.fileno()))
         yield ConfinedCommand(
-            arguments=(bubblewrap, *ISOLATION, *capabilities, *mount_options, "--", *entry, *command),
+            arguments=(bubblewrap, *ISOLATION, *capabilities, *seccomp, *mount_options, "--", *entry, *command),
             environment=python_environment(),
             start_file=start_file.fileno(),
             registration=registration,
+            port_rules=port_rules,
         )
 
 

@@ -31,10 +31,12 @@ KEYCTL_JOIN_SESSION_KEYRING = 1
 
 def main(start_file: int, command: list[str]) -> int:
     """Run the program, end what it leaves behind, and return its exit code as a shell would."""
-    mark, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
+    mark, port_ruleset, directory, *assignments = os.pread(start_file, os.fstat(start_file).st_size, 0).split(b"\0")
     environment = dict(assignment.split(b"=", 1) for assignment in assignments)
     resource.setrlimit(RLIMIT_LOCKS, (int(mark), int(mark)))  # for the server; see machine/sandboxes.py
     _leave_user_session()
+    if port_ruleset and ctypes.CDLL(None).syscall(LANDLOCK_RESTRICT_SELF, int(port_ruleset), 0) < 0:  # see ports.py
+        sys.exit("Landlock cannot protect the server's port")
     os.ftruncate(start_file, 0)
     _close_inherited_files()
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # process 1 receives only the signals that it handles

@@ -7,8 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+from claudebench.client.address import find_own_server, parse_url
 from claudebench.errors import SettingsError
 from claudebench.work.sandbox.bubblewrap import PROBE_TIMEOUT_S, confine, python_environment
+from claudebench.work.sandbox.ports import reserve_ports
 
 PROBE = Path(__file__).resolve().with_name("server_probe.py")
 PROBLEMS = {
@@ -25,7 +27,11 @@ PROBLEMS = {
 
 
 def require_closed_server(url: str) -> None:
-    """Raise `SettingsError` with the remedy, unless the server refuses a sandbox's requests without a token."""
+    """Raise `SettingsError` with the remedy, unless the server refuses a sandbox's requests without a token.
+
+    This also reserves the server's port, and the port to which the user's other programs connect by default.
+    """
+    reserve_ports(parse_url(server).port for server in (url, find_own_server()))
     command = (os.path.realpath(sys.executable), "-P", "-S", str(PROBE), url)
     with confine(command, mount_everything(), Path("/"), python_environment()) as confined:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import json
 import sys
 from pathlib import Path
@@ -16,6 +17,7 @@ from claudebench.errors import SettingsError
 from claudebench.machine.sandboxes import register_sandbox
 from claudebench.testing import serve
 from claudebench.work.programs.process import run_program
+from claudebench.work.sandbox.ports import LANDLOCK_CREATE_RULESET
 from claudebench.work.sandbox.server_check import mount_everything, require_closed_server
 
 if TYPE_CHECKING:
@@ -24,6 +26,14 @@ if TYPE_CHECKING:
 pytestmark = needs_sandbox
 
 HOSTILE_CLIENT = Path(__file__).with_name("hostile_client.py")
+LANDLOCK_WITH_PORTS = 4
+LISTEN = """
+import contextlib, socket, sys
+for name, protocol, port in (("TCP", 0, sys.argv[1]), ("MPTCP", 262, sys.argv[1]), ("other port", 0, 0)):
+    with contextlib.suppress(OSError), socket.socket(proto=protocol) as listener:
+        listener.bind(("127.0.0.2", int(port)))
+        print(name)
+"""
 
 
 async def run_python(*arguments: str) -> str:
@@ -64,3 +74,12 @@ async def test_tunnel_stops_the_worker(server: Server) -> None:
         _, port = tunnel.sockets[0].getsockname()
         with pytest.raises(SettingsError, match="accepts requests from the sandbox"):
             await asyncio.to_thread(require_closed_server, f"http://127.0.0.1:{port}")
+
+
+async def test_no_sandbox_can_pose_as_the_server(server: Server) -> None:
+    """A program cannot bind the server's port even where it is free, as it is during a restart."""
+    if ctypes.CDLL(None).syscall(LANDLOCK_CREATE_RULESET, None, 0, 1) < LANDLOCK_WITH_PORTS:
+        pytest.skip("the kernel has no Landlock rules for ports")
+    await asyncio.to_thread(require_closed_server, server.url)
+
+    assert await run_python("-S", "-c", LISTEN, str(urlsplit(server.url).port)) == "other port\n"
