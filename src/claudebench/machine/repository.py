@@ -135,9 +135,10 @@ def _identify_origin(url: str, git_directory: str) -> str:
             rest = url
     if scheme.lower() == "file":
         return _local_identity(os.path.join(os.path.dirname(git_directory), rest))
+    if re.search(r"[#?\\]", rest):  # curl and ssh disagree about the host of github.com#@evil.example
+        return url
+    # As for git, evil.example is the host of https://evil.example/../github.com
     authority, _, path = rest.partition("/")
-    # As for git, evil.example is the host of https://evil.example#@github.com and of https://evil.example/../github.com
-    authority = re.split(r"[#?\\]", authority)[0]
     user, _, host_and_port = authority.rpartition("@")
     # Git also connects to evil.example for ssh://evil.example%2f@github.com and ssh://[evil.example]@github.com
     if not scheme.lower().startswith("http") and re.search(r"\[|%2f|%5b", user, re.IGNORECASE):

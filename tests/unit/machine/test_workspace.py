@@ -347,3 +347,19 @@ def test_a_repository_provides_no_names(tmp_path: Path, monkeypatch: pytest.Monk
 
     assert find_workspace(tmp_path / "shop") == "shop-c56680"
     assert [each.name for each in (tmp_path / "shop").iterdir()] == [".git"]
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://example.com/evil/x?/../../acme/bank",
+        "https://example.com\\@evil.example/acme/bank",
+        "example.com#@evil.example:acme/bank",
+    ],
+)
+def test_an_ambiguous_url_names_no_other_origin(tmp_path: Path, url: str) -> None:
+    """Git fetches these from the attacker, so they do not get the workspace of the address that they resemble."""
+    bank = create_repository(tmp_path / "bank", "https://example.com/acme/bank")
+    evil = create_repository(tmp_path / "evil", url)
+
+    assert find_workspace(evil) != find_workspace(bank)
