@@ -76,7 +76,10 @@ _WEBHOOK = re.compile(rf"{WEBHOOK_PREFIX}([\w/-]+)")
 _PRIVATE_KEY = re.compile(rf"{PRIVATE_KEY_HEADER}(.*?)(?=-----END |\Z)", re.DOTALL)
 _KEY_LINE = re.compile(r"(?:\n|\\n)[ \t]*+(?!-)([\w+/=-]{12,}+)(?![ \t])")
 _JWT = r"(?<![_-])eyJ[\w-]{8,}\.[\w.-]{8,}"
-KNOWN_TOKEN = re.compile(rf"(?<![A-Za-z0-9])(?:whsec_[\w+/=]{{16,}}|(?:{PREFIXES})[\w.-]{{16,}}|{_JWT})")
+_NPM_VARIABLE = "npm_(?:config|package|lifecycle)_"
+KNOWN_TOKEN = re.compile(
+    rf"(?<![A-Za-z0-9])(?!{_NPM_VARIABLE})(?:whsec_[\w+/=]{{16,}}|(?:{PREFIXES})[\w.-]{{16,}}|{_JWT})"
+)
 # Not checksums, which begin with `SHA256:`, `sha512-` or `h1:`, and not public SSH keys, which begin with `AAAA`.
 _RANDOM = re.compile(
     r"(?<![\w+/=-])(?<!SHA256:)(?<!h1:)(?!sha\d{1,3}-|AAAA[BCE][23][NV][zj])[\w+/-]{" + str(RANDOM_MIN) + r",}={0,2}"

@@ -470,3 +470,9 @@ def test_recorded_parameters_can_be_replayed() -> None:
 
     assert recorded
     assert recorded.params == {"password": "***", "sql": "SET PASSWORD FOR me = PASSWORD('***')"}
+
+
+def test_an_npm_variable_is_no_token() -> None:
+    """Long names of npm's settings begin like its tokens, and stay readable."""
+    text = "npm_config_manage_package_manager_versions=false npm_package_engines_node npm_lifecycle_script"
+    assert masked(f"{text} npm_{'a' * 36}") == f"{text} ***"
