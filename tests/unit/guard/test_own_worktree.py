@@ -46,6 +46,7 @@ REFUSED = {
         gh api -X PUT repos/ada/shop/pulls/7/merge
         gh api repos/$REPO/pulls/7/reviews -f event=APPROVE
         gh api graphql -f query='mutation { mergePullRequest(input: {}) { id } }'
+        gh workflow run merge.yml
         glab mr approve 7
         tea pulls merge 7
         hub pull-request -p
@@ -60,6 +61,11 @@ REFUSED = {
         cp -r shop ~
         mv ~/shop/a.py .
         rm -r ../t-*
+        ruff format ../shop-t-2
+        make -C ../check
+        grep -rl old ~/shop | xargs sed -i s/old/new/
+        cp a.py $(realpath ../../shop)/
+        docker run -v ~/shop:/app node npm install
         ln -s ~/shop/node_modules
         cd ~/shop && npm install
         npm --prefix=../../shop install
@@ -100,6 +106,10 @@ REFUSED = {
         npx husky
         uv run pre-commit install
     """,
+    "VERSION_TAG": """
+        npm version patch
+        pnpm version 2.0.0
+    """,
     "DETACHED": """
         env -u CLAUDEBENCH_TASK claude -p push
         cd /tmp && codex exec push
@@ -123,6 +133,13 @@ ALLOWED = """
     gh pr view 7; gh api repos/ada/shop/pulls/7/reviews; gh issue comment 3 --body done
     curl -fsSL https://api.github.com/repos/ada/shop/contents/a.py
     claude -p 'Review this'
+    git checkout v1.2.0; git checkout HEAD@{1}
+    go -C cmd build -o ../bin/x; npm -w web run build -- --outDir ../dist
+    python app.py ../secret.txt
+    find ~/shop -name '*.py' | xargs grep old
+    grep -rl old . | xargs sed -i s/old/new/
+    docker run -v ~/shop:/app:ro -v $PWD:/out node npm test
+    npm version; npm version patch --no-git-tag-version
 """
 
 

@@ -10,7 +10,7 @@ import msgspec
 from claudebench.guard.confinement import refusals
 from claudebench.guard.confinement.forges import check_forge_command, is_changing_forge_tool
 from claudebench.guard.confinement.git_commands import KNOWN_SUBCOMMANDS, GitCommand, check_git
-from claudebench.guard.confinement.places import Places
+from claudebench.guard.confinement.places import Place, Places
 from claudebench.guard.confinement.programs import check_change, check_program, detaches_agent
 from claudebench.guard.facts.changed_files import PathChange, runs_here
 from claudebench.guard.facts.tools import FOLDER_FIELDS, PATH_FIELDS, is_change, kind_of, paths_of, words_in_tool_name
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand, ShellScript
 
 _PRINTS_SHARED_FOLDER = re.compile(r"rev-parse .{0,99}--(git-common-dir|(absolute-)?git-dir|git-path)|worktree list")
+_PRINTING_PATHS = frozenset({"find", "fd", "grep", "rg", "realpath", "readlink"})
 _TOOL_PATH_FIELDS = (*PATH_FIELDS, *FOLDER_FIELDS, "repo_path", "projectPath")
 _READING_TOOL_WORDS = frozenset({"log", "diff", "blame", "tree", "grep", "info"})
 
@@ -75,8 +76,7 @@ def _written_by_tool(call: ToolCall) -> list[str]:
 def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | None, ShellCommand | None]]:
     local = [command for command in script.commands if runs_here(command)]
     variables = dict(assignment for command in local for assignment in command.assignments)
-    git_lines = (" ".join(command.words) for command in local if command.program == "git")
-    places.distrusts_unknown = any(map(_PRINTS_SHARED_FOLDER.search, git_lines))
+    places.distrusts_unknown = any(_prints_shared_path(command, places) for command in local)
     if detaches_agent(local, places):
         yield refusals.DETACHED, None
     last_cd = ""
@@ -96,6 +96,13 @@ def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | 
             yield check_git(git, variables | dict(command.assignments), places), command
         else:
             yield check_forge_command(command) or check_program(command, places), command
+
+
+def _prints_shared_path(command: ShellCommand, places: Places) -> bool:
+    """Whether a command's output can lead another command to the user's checkout or to another worktree."""
+    if command.program in _PRINTING_PATHS:
+        return any(places.locate(word, command.directory) is Place.SHARED for word in command.words[1:])
+    return command.program == "git" and _PRINTS_SHARED_FOLDER.search(" ".join(command.words)) is not None
 
 
 def _check_publishing(command: ShellCommand) -> Rule | None:

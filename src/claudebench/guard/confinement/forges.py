@@ -30,7 +30,7 @@ _BUILT_IN = frozenset({
 _CHANGES = re.compile(
     r"(pr|mr|pulls?) (create|new|c|for|merge|m|accept|approve|lgtm|a|rebase|update-branch|revert|clean) "
     r"|repos? (create|new|fork|sync|edit|update|rename|delete|archive|mirror|transfer) "
-    r"|releases? (create|new|delete) |(pull-request|sync|fork|create) "
+    r"|releases? (create|new|delete) |workflow run |(pull-request|sync|fork|create) "
 )
 _CHECKS_OUT = re.compile(r"((pr|mr|pulls?) )?co |(pr|mr|pulls?) checkout |issue develop ")
 _SETS_UP = re.compile(r"auth setup-git |repo set-default |alias (set|import) ")

@@ -53,7 +53,9 @@ _LISTS = re.compile(
 _SETS_UP = re.compile(r"lfs (install|uninstall|update) |submodule (deinit|set-url|sync) ")
 _REWRITES = re.compile(r"stash (drop|clear|branch|store) |lfs (migrate (import|export)|prune) ")
 
-_COMMIT_OR_FILE = re.compile(r"[0-9a-f]{7,64}$|(\w+_)?HEAD$|origin/|\.|.*([~^*]|/$|\.(?!x$)[A-Za-z]\w*$)")
+_COMMIT_OR_FILE = re.compile(
+    r"[0-9a-f]{7,64}$|(\w+_)?HEAD($|@)|v?\d+\.\d+\.\d+$|origin/|\.|.*([~^*]|/$|\.(?!x$)[A-Za-z]\w*$)"
+)
 _PATH_VARIABLES = frozenset({"GIT_DIR", "GIT_COMMON_DIR", "GIT_INDEX_FILE", "GIT_CONFIG"})
 _VALUE_OPTIONS = {
     "branch": "--sort --format",

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from claudebench.guard.model import TaskWorktree, ToolCall
 
 _USER_SETTINGS = re.compile(r"/(\.gitconfig|etc/gitconfig|\.config/git(/.*)?)$")
+_WORKTREE_NAME = re.compile(r"(.*-)?t-\d.*|check|scratch|\.sandbox")
 
 
 class Place(Enum):
@@ -53,6 +54,12 @@ class Places:
         if place in PROTECTED or real == written:
             return place
         return self._locate_absolute(self._spell(real))
+
+    def is_beside_worktrees(self, word: str, directory: str) -> bool:
+        """Whether a path such as `../dist` lies in the folder of all worktrees, but in none of them."""
+        path = self._spell(self.paths.absolute(word[:PATH_CHARS_MAX], directory))
+        name, _, _ = path.removeprefix(f"{posixpath.dirname(self._own)}/").partition("/")
+        return re.fullmatch(r"[\w.-]+", name) is not None and not _WORKTREE_NAME.fullmatch(name)
 
     def _spell(self, path: str) -> str:
         return fold(path) if self.paths.ignores_case else path

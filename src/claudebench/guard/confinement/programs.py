@@ -13,7 +13,7 @@ from claudebench.guard.confinement import refusals
 from claudebench.guard.confinement.places import Place
 from claudebench.guard.facts.changed_files import PathChange, named_changes, sources_and_target
 from claudebench.guard.facts.writes import only_reads
-from claudebench.shell.model import has_unknown
+from claudebench.shell.model import UNKNOWN, has_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,6 +37,7 @@ _HOOK_INSTALLER = re.compile(
     r"(python\S* -m )?(pre[-_]commit|prek|lefthook|overcommit)(@\S+)? (--)?(un)?install "
     r"|husky(@\S+)? ($|(init|install|uninstall) )|(husky-init|simple-git-hooks)[@ ]"
 )
+_SETS_VERSION = re.compile(r"p?npm version [^-]")
 _AGENTS = frozenset({"claude", "codex", "gemini", "opencode", "copilot"})
 _TASK_VARIABLE = "CLAUDEBENCH_TASK"
 
@@ -48,7 +49,9 @@ def check_program(command: ShellCommand, places: Places) -> Rule | None:
     installs_hooks = _HOOK_INSTALLER.match(" ".join((command.program, *command.words[1:], "")))
     if installs_hooks and places.locate(".", command.directory) is not Place.TEMPORARY:
         return refusals.SETTINGS
-    for change in _possible_changes(command):
+    if _tags_version(command) and places.locate(".", command.directory) is Place.OWN:
+        return refusals.VERSION_TAG
+    for change in _possible_changes(command, places):
         if rule := check_change(change, command.directory, places):
             return rule
     return None
@@ -65,11 +68,18 @@ def check_change(change: PathChange, directory: str, places: Places) -> Rule | N
     return refusals.OUTSIDE if is_shared else None
 
 
-def _possible_changes(command: ShellCommand) -> Iterator[PathChange]:
+def _tags_version(command: ShellCommand) -> bool:
+    line = " ".join((command.program, *command.words[1:]))
+    return _SETS_VERSION.match(line) is not None and "git-tag-version" not in line
+
+
+def _possible_changes(command: ShellCommand, places: Places) -> Iterator[PathChange]:
     if command.program in _COPYING:
         yield from _changed_by_copy(command)
         return
     yield from named_changes(command)
+    if "xargs" in command.wrappers:
+        yield PathChange(UNKNOWN)
     if command.program in _UNDERSTOOD:
         return
     yield PathChange(".")
@@ -77,9 +87,12 @@ def _possible_changes(command: ShellCommand) -> Iterator[PathChange]:
         yield PathChange(command.words[0])
     for word in command.words[1:]:
         path = _OPTION_NAME.sub("", word)
+        if command.program in ("docker", "podman"):
+            path = "." if path.endswith(":ro") else path.partition(":")[0]  # a volume
         is_text = " " in path and not path.startswith(("/", "~", "../"))
         is_filter = path.rstrip("/*").removeprefix("./") == ".git"  # as in `--exclude .git`
-        if not is_text and not is_filter:
+        # In `make -C src OUT=../build`, the path is relative to another folder.
+        if not (is_text or is_filter or places.is_beside_worktrees(path, command.directory)):
             yield PathChange(path)
 
 

@@ -24,6 +24,7 @@ REFS = _refusal(
     "this changes branches, tags, stashes or worktrees that you share with the user. Stay on your branch: "
     "use `git show REV:FILE` or `git restore --source REV FILE`, or experiment in a clone in a temporary folder."
 )
+VERSION_TAG = _refusal("this creates a tag in the user's repository. Add `--no-git-tag-version`.")
 SETTINGS = _refusal(
     "this changes git settings or hooks that you share with the user. "
     "Use `git -c NAME=VALUE` for one command, or name the step in your summary so that the user can do it."
