@@ -170,10 +170,12 @@ class AccessControl:
     def _find_session(self, request: HttpRequest) -> Identity | None:
         """Return the identity of the request's browser session, or None if it has none."""
         is_read = request.method in READ_METHODS and not request.is_upgrade  # a WebSocket can run any command
-        identity = self._browser_sessions.find_identity(request.headers, _direct_user(request), is_read=is_read)
+        identity = self._browser_sessions.find_identity(
+            request.headers, _direct_user(request), is_read=is_read, may_be_sandboxed=request.protocol.may_be_sandboxed
+        )
         if not identity:
             return None
-        # A browser also sends its cookie to a sandbox's port. Only the page's key, which gives these roles, is secret.
+        # A browser behind `ssh -L` looks like a sandbox with its cookie. Only the page's key gives these roles.
         if request.protocol.may_be_sandboxed and not is_read and identity.role not in PERSON_ROLES:
             return None
         is_local = not identity.member and self.is_own_user(request)
@@ -247,7 +249,8 @@ class AccessControl:
         code = dict(parse_qsl(request.query.decode("latin-1"))).get("code")
         if not code:
             return sign_in_pages.refused_page(request.headers)  # its script sends a code that is in the fragment
-        session = self._browser_sessions.start(code, _direct_user(request))
+        is_traceable = self.is_own_user(request) and await request.protocol.is_client_outside()
+        session = self._browser_sessions.start(code, _direct_user(request), is_traceable=is_traceable)
         if not session or not await self._app.services[Servers].change_login_codes("take", code):
             error = Unauthorized("this link is valid once, for a short time; create a new one with: claudebench open")
             self.record_denied(error, "token", request)

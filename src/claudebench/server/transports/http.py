@@ -49,6 +49,9 @@ class RequestSource(Protocol):
     async def trace_client(self) -> None:
         """Clear `may_be_sandboxed` if the client is outside all sandboxes."""
 
+    async def is_client_outside(self) -> bool:
+        """Return whether the client can be traced to a process outside all sandboxes."""
+
     async def wait_for_body(self, request: HttpRequest, *, send_continue: bool) -> None:
         """Wait until more of the body has arrived, or the request has failed."""
 

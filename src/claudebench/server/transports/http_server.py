@@ -240,7 +240,11 @@ class HttpProtocol(asyncio.Protocol):
         """Clear `may_be_sandboxed` if the client is outside all sandboxes. Only the first call searches for it."""
         if not self._is_traced:
             self._is_traced = True
-            self.may_be_sandboxed = not await self._server.sandbox_barrier.is_outside(self.transport)
+            self.may_be_sandboxed = not await self.is_client_outside()
+
+    async def is_client_outside(self) -> bool:
+        """Return whether the client can be traced to a process outside all sandboxes."""
+        return await self._server.sandbox_barrier.is_outside(self.transport)
 
     def hand_over(self, stream: asyncio.Protocol) -> asyncio.Transport:
         """Give the socket to a WebSocket or event stream. The HTTP timeouts and limits then no longer apply."""

@@ -9,7 +9,7 @@ import asyncio
 from time import monotonic
 
 from claudebench.machine.peer_user import find_peer_inode
-from claudebench.machine.sandboxes import find_outside_sockets, is_sandbox_running
+from claudebench.machine.sandboxes import IS_LINUX, find_outside_sockets, is_sandbox_running
 
 AFTER_SANDBOX_S = 10.0  # the kernel closes some sockets shortly after their process has ended
 
@@ -32,7 +32,9 @@ class SandboxBarrier:
 
     async def is_outside(self, transport: asyncio.Transport) -> bool:
         """Return whether a process outside all sandboxes holds the other end of a connection."""
-        inode = None if transport.is_closing() else find_peer_inode(transport.get_extra_info("socket"))
+        if not IS_LINUX or transport.is_closing():
+            return False
+        inode = find_peer_inode(transport.get_extra_info("socket"))
         if not inode:
             return False
         self._waiting.add(inode)

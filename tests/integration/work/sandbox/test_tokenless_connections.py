@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import pytest
+from tests.integration.members.test_ended_access import accepted, sign_in
 from tests.support.sandbox import needs_sandbox
 
 from claudebench.errors import SettingsError
@@ -27,6 +28,12 @@ pytestmark = needs_sandbox
 
 HOSTILE_CLIENT = Path(__file__).with_name("hostile_client.py")
 LANDLOCK_WITH_PORTS = 4
+READ_METRICS = """
+import http.client, json, sys
+connection = http.client.HTTPConnection("127.0.0.1", int(sys.argv[1]))
+connection.request("GET", "/metrics", headers=json.loads(sys.argv[2]))
+print(connection.getresponse().status)
+"""
 LISTEN = """
 import contextlib, socket, sys
 for name, protocol, port in (("TCP", 0, sys.argv[1]), ("MPTCP", 262, sys.argv[1]), ("other port", 0, 0)):
@@ -83,3 +90,11 @@ async def test_no_sandbox_can_pose_as_the_server(server: Server) -> None:
     await asyncio.to_thread(require_closed_server, server.url)
 
     assert await run_python("-S", "-c", LISTEN, str(urlsplit(server.url).port)) == "other port\n"
+
+
+async def test_a_captured_cookie_is_useless(server: Server) -> None:
+    """A browser also sends its cookie to a page that a sandbox serves. The sandbox can read nothing with it."""
+    browser = await sign_in(server)
+
+    assert await run_python("-S", "-c", READ_METRICS, str(server.port), json.dumps(browser)) == "401\n"
+    assert await accepted(server, browser=browser)
