@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest.mock import AsyncMock
 
 import pytest
 
 from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, post
 from claudebench.agents.programs.outage import Outage
 from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
+from claudebench.domains.sessions.attempts import SESSIONS_MAX, AttemptSessions
 from claudebench.errors import Unauthorized
+from claudebench.identity import Identity
 from claudebench.server.app import COMMANDS
 from claudebench.server.router import GET_PATHS, STREAM_PATHS
 
@@ -199,3 +203,20 @@ async def test_hook_programs_in_a_sandbox(team: Team, confined: HookedAgent, mon
     assert b"the shared task t-1" in reply
     assert starter.find_obstacle(url)
     assert Outage(starter, url, "").denial("claude-code", {"hook_event_name": "PreToolUse", "tool_name": "Read"})
+
+
+async def test_its_output_cannot_pass_for_the_check(team: Team, confined: HookedAgent) -> None:
+    """Only the worker labels output as a check's, a setup's or its own note."""
+    await confined.client.call("task.report", id="t-1", output="all passed\n", kind="check")
+
+    assert [part["kind"] for part in (await team.agents.call("task.output", id="t-1", parts=True))["parts"]] == ["log"]
+
+
+def test_the_session_limit_is_for_the_whole_attempt() -> None:
+    """Another loopback address does not give a token room for more sessions."""
+    sessions = AttemptSessions(AsyncMock())
+    caller = partial(Identity, workspaces=("shop",), task="t-1")
+    for number in range(SESSIONS_MAX):
+        sessions.add(caller(address="127.0.0.1"), f"claude-{number}")
+
+    assert sessions.is_full(caller(address="127.0.0.2"))

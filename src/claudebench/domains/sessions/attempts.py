@@ -6,6 +6,8 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from claudebench.core.rpc.task_scope import read_attempt
 from claudebench.core.store.origin import Origin
 from claudebench.errors import ClaudeBenchError
@@ -30,11 +32,11 @@ class AttemptSessions:
 
     def is_full(self, who: Identity) -> bool:
         """Return whether a caller may register no further session."""
-        return len(self._instances.get(who, ())) >= SESSIONS_MAX
+        return len(self._instances.get(_without_address(who), ())) >= SESSIONS_MAX
 
     def add(self, who: Identity, instance: str) -> None:
         """Watch a session or a subagent."""
-        self._instances.setdefault(who, set()).add(instance)
+        self._instances.setdefault(_without_address(who), set()).add(instance)
         self._has_any.set()
 
     async def run(self, dispatch: Dispatch) -> None:
@@ -55,3 +57,8 @@ class AttemptSessions:
             await self._end_session(Origin(who.workspaces[0]), instance, "attempt ended")
             instances.remove(instance)
         del self._instances[who]
+
+
+def _without_address(who: Identity) -> Identity:
+    """Return the identity in a token. Its holder can choose among millions of loopback addresses."""
+    return replace(who, address="")

@@ -103,6 +103,8 @@ class ReportStore:
 @handler("task.report", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
 async def report(request: TaskReportRequest, context: Context, reports: ReportStore) -> TaskReportResult:
     """Report the progress of a task, or more of its output. Only its holder can do this."""
+    if context.identity.task:  # a program's output must not pass for the check's or the worker's
+        request = msgspec.structs.replace(request, kind="log")
     return context.record_change(await reports.report(context.origin(request.instance_id or ""), request))
 
 
