@@ -31,6 +31,7 @@ from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
 from claudebench.worker.job import AskUser, Paused, ReleaseTask, SplitTask
+from claudebench.worker.open_tasks import read_open_tasks
 from claudebench.worker.outcome import log, show_log
 from claudebench.worker.stop_signals import stopped_by_signals
 from claudebench.worker.task_loop import HEARTBEAT_TIMEOUT_S, TaskLoop
@@ -172,6 +173,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
 
         if not plan.until_empty:
             await _report_missing_agents(loop, plan, reporter)
+            await _report_missing_sandbox(client, plan, reporter)
             reporter.waiting(client.workspace_url)
         with reporter.show(), stopped_by_signals(loop, STOP_WITHIN_S):
             show_log()
@@ -187,7 +189,8 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
 
         if not plan.until_empty:
             return True
-        if await _report_missing_agents(loop, plan, reporter):
+        lacks_sandbox = await _report_missing_sandbox(client, plan, reporter)
+        if await _report_missing_agents(loop, plan, reporter) or lacks_sandbox:
             return False
         if not plan.worktrees:
             return not reporter.failures and not programs.pool.reasons
@@ -259,6 +262,18 @@ async def _report_missing_agents(loop: TaskLoop, plan: WorkerPlan, reporter: Wor
         text = f"{list_names(task_ids)} {verb} {agent}, which this run does not have; type: {command} --agent {agent}"
         reporter.announce("unserved", text, agent=agent, tasks=task_ids)
     return bool(missing)
+
+
+async def _report_missing_sandbox(client: AsyncClient, plan: WorkerPlan, reporter: WorkerReporter) -> bool:
+    """Report the tasks that wait because the user has switched the sandbox off. Return whether there are any."""
+    if not plan.worktrees or plan.worktrees.project.sandbox is not False:
+        return False
+    pending = [task for task in await read_open_tasks(client) if task["status"] == "pending"]
+    task_ids = [task["id"] for task in pending if SANDBOX_ROLE in task["requires"]]
+    if task_ids:
+        text = f"{list_names(task_ids)} came from the sandbox and can run only there; type: claudebench work --sandbox"
+        reporter.announce("unserved", text, tasks=task_ids)
+    return bool(task_ids)
 
 
 def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecutor, tasks_max: int) -> TaskLoop:
@@ -342,7 +357,9 @@ async def _run_first_check(
             if plan.choice:
                 plan.choice.explain_failure()
         else:
-            task_id = await choose_repair_task(queue.client, plan.repair_task, queue.refs.target_name, error)
+            task_id = await choose_repair_task(
+                queue.client, plan.repair_task, queue.refs.target_name, error, is_sandboxed=bool(queue.project.sandbox)
+            )
             repair.begin(loop, task_id, error)
             reporter.announce("repair", f"the check fails on {queue.refs.target_name} · {task_id} repairs it first")
     except MergeQueuePaused as error:

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import Conflict
+from claudebench.identity import SANDBOX_ROLE
 from claudebench.worker.job import FailTask, ReleaseTask
 
 if TYPE_CHECKING:
@@ -23,23 +24,26 @@ is outside the repository, ask instead of changing it. The end of the output:
 {output}"""
 
 
-async def choose_repair_task(client: AsyncClient, task_id: str, target_name: str, failure: TargetFails) -> str:
+async def choose_repair_task(
+    client: AsyncClient, task_id: str, target_name: str, failure: TargetFails, *, is_sandboxed: bool
+) -> str:
     """Return the task that is to fix the target: the given one, the unfinished one of an earlier run, or a new one.
 
     Raises:
         Conflict: the task cannot run now.
     """
+    roles = [SANDBOX_ROLE] if is_sandboxed else []  # a sandboxed check writes a part of the description
     if task_id:
         task = await client.call("task.get", id=task_id)
     else:
         page = await client.call("task.list", label=LABEL, limit=1)  # the newest
         task = page["tasks"][0] if page["tasks"] else None
-        if task is None or task["status"] not in {"pending", "in_progress"}:
+        if task is None or task["status"] not in {"pending", "in_progress"} or task["requires"] not in ([], roles):
             description = DESCRIPTION.format(command=failure.check.command, output=failure.check.output)
             text = f"Make the check pass on {target_name}"
-            task = await client.call("task.create", text=text, description=description, labels=[LABEL])
+            task = await client.call("task.create", text=text, description=description, labels=[LABEL], requires=roles)
     is_waiting = "question" in task or task.get("openDependencies")
-    needs_other_worker = "type" in task or task["requires"]
+    needs_other_worker = "type" in task or task["requires"] not in ([], roles)
     if task["status"] not in {"pending", "in_progress"} or is_waiting or needs_other_worker:
         raise Conflict(f"{task['id']} cannot start the repair; to see why, type: claudebench task why {task['id']}")
     return str(task["id"])
