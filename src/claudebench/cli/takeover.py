@@ -24,6 +24,7 @@ from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, SettingsError, count_noun
+from claudebench.work import git
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import is_taken_over, list_names, quote_output
@@ -141,10 +142,13 @@ class TerminalTakeover:
             return TakeoverChoice.KEEP
         has_resumed = not shell and self._open_conversation(takeover)
         if not has_resumed:
+            environment = takeover.worktree.environment
             if takeover.worktree.files.sandbox:
                 output.print_note(UNCONFINED_SHELL)
+                # With the worktree's PATH, the shell's start files and prompt would run the agent's programs.
+                environment = git.environment() | git.absolute_search_paths()
             output.print_note("Opening a shell there. Type `exit` when you are done.")
-            _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, takeover.worktree.environment)
+            _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, environment)
         _print_files(self._save_work(takeover))
         return _choose(takeover)
 

@@ -24,6 +24,7 @@ SETTINGS = (
     "-c", "core.useReplaceRefs=false", "-c", "core.logAllRefUpdates=true",
 )  # fmt: skip
 """With these, git runs no hook, enters no submodule, ignores `git replace`, and logs the former tips of branches."""
+SEARCH_PATHS = frozenset({"PATH", "LD_LIBRARY_PATH", "PYTHONPATH"})
 OWN_IDENTITY = {
     "GIT_AUTHOR_NAME": "ClaudeBench",
     "GIT_AUTHOR_EMAIL": "claudebench@localhost",
@@ -108,14 +109,12 @@ class Git:
         command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
         if bytes_max:
             command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
-        # A relative entry of PATH could find a program that an agent has put into its worktree.
-        search_path = ":".join(filter(os.path.isabs, os.get_exec_path()))
         return await asyncio.create_subprocess_exec(
             *command,
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
-            env={**environment(), "PATH": search_path, **(env or {})},
+            env={**environment(), **absolute_search_paths(), **(env or {})},
             pass_fds=self.locks,
             start_new_session=True,
         )
@@ -155,6 +154,12 @@ def _summarise_errors(stderr: bytes) -> str:
 def environment() -> dict[str, str]:
     """Return the environment without the variables that bind git to another worktree."""
     return {name: value for name, value in os.environ.items() if name not in GIT_VARIABLES}
+
+
+def absolute_search_paths() -> dict[str, str]:
+    """Return the search paths without empty and relative entries, which find an agent's code in its worktree."""
+    names = SEARCH_PATHS.intersection(os.environ)
+    return {name: ":".join(filter(os.path.isabs, os.environ[name].split(":"))) for name in names}
 
 
 def format_setting(key: str, value: str) -> str:

@@ -128,7 +128,8 @@ def is_trusted(program: str, config: Path, directory: Path) -> bool:
     """
     if not config.exists() or "hooks.state" not in config.read_text(encoding="utf-8"):
         return False  # no decision yet. Starting Codex would create files in a new home
-    entries = _request(program, directory, "hooks/list", cwds=[str(directory)])["data"]
+    # Codex must not start in a task's worktree, where a relative entry of PATH would find the agent's programs.
+    entries = _request(program, config.parent, "hooks/list", cwds=[str(directory)])["data"]
     our_hooks = [hook for entry in entries for hook in entry["hooks"] if hook.get("server") == NAME]
     if not our_hooks:
         raise ValueError("Codex does not list the hooks")

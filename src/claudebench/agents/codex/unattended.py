@@ -14,9 +14,10 @@ import tomli
 from claudebench.agents.codex.settings import AGENT, CONFIG, HOOKS_ON, HOOKS_TRUSTED
 from claudebench.agents.preset import Json, Preset, describe_call
 from claudebench.agents.sandbox.needs import SERVER_VARIABLES
-from claudebench.agents.sandbox.storage import create_conversation_folder, open_regular
+from claudebench.agents.sandbox.storage import create_conversation_folder
 from claudebench.agents.setup.json_settings import NAME
 from claudebench.agents.setup.settings_files import decode, user_folder
+from claudebench.work.files import open_regular
 from claudebench.worker.job import OutputText
 
 if TYPE_CHECKING:

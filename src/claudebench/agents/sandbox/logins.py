@@ -17,9 +17,9 @@ from hashlib import sha256
 from threading import Event, Thread
 from typing import TYPE_CHECKING
 
-from claudebench.agents.sandbox.storage import PRIVATE_FILE, PRIVATE_FOLDER, open_regular
+from claudebench.agents.sandbox.storage import PRIVATE_FILE, PRIVATE_FOLDER
 from claudebench.work.file_locks import try_to_lock
-from claudebench.work.files import erase
+from claudebench.work.files import erase, open_regular
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -124,7 +124,7 @@ class SharedLogin:
     def _write_copy(self, content: Json) -> None:
         staged = self._folder / "staged.json"  # where no sandbox can plant a link
         _replace(staged, content)
-        if self.copy.is_dir():
+        if os.path.isdir(self.copy):  # noqa: PTH112 - pathlib raises for some links
             erase(self.copy)
         staged.replace(self.copy)
 

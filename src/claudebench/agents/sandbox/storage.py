@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import errno
 import os
-import stat
 import time
 from contextlib import suppress
 from hashlib import sha256
@@ -46,12 +44,3 @@ def _create_folder(kind: str, key: str) -> Path:
     folder = root / sha256(os.fsencode(key)).hexdigest()[:NAME_CHARACTERS]
     folder.mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
     return folder
-
-
-def open_regular(path: str, flags: int) -> int:
-    """An `opener` that raises OSError for a link, a pipe, or anything else that is not a regular file."""
-    descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
-        raise OSError(errno.EINVAL, "not a regular file", path)
-    return descriptor

@@ -44,7 +44,7 @@ async def run_program(
         cwd: the working directory.
         env: the environment.
         kept_open: file descriptors, such as locks, that stay open until all processes have ended.
-        mount_options: the files of the sandbox in which it runs, from `Sandbox.mount_options`. None: no sandbox.
+        mount_options: the files of the sandbox in which it runs, from `Sandbox.mounted`. None: no sandbox.
 
     Raises:
         OSError: the program cannot be started, for example because its arguments are too long.

@@ -347,7 +347,8 @@ async def _surroundings(
     access += SandboxAccess(sandbox.mount_scripts(map(Path, scripts)))
     with program.sandbox_access(sandbox, assignment) as program_access:
         access += program_access
-        yield access.variables, await sandbox.mount_options(access.mounts)
+        async with sandbox.mounted(access.mounts) as mount_options:
+            yield access.variables, mount_options
 
 
 def _describe_failure(job: Job, program: Program, ending: Ending) -> FailTask:

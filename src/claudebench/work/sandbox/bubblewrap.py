@@ -13,6 +13,7 @@ from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.sandboxes import register_sandbox, sandbox_mark
+from claudebench.work.git import absolute_search_paths
 from claudebench.work.sandbox.ports import PortRules, open_port_rules
 from claudebench.work.sandbox.remedies import advise_installation, advise_on_namespaces
 
@@ -108,7 +109,8 @@ def python_environment() -> dict[str, str]:
     """Return the variables with which `entry.py` loads no code from the private home, also if Python lies below it."""
     prefix = Path(sys.base_prefix).resolve()
     environment = {"PYTHONHOME": str(prefix)}  # otherwise a planted `pyvenv.cfg` could name another standard library
-    folders = [Path(entry).resolve() for entry in _absolute_entries("LD_LIBRARY_PATH").split(":") if entry]
+    entries = absolute_search_paths().get("LD_LIBRARY_PATH", "").split(":")
+    folders = [Path(entry).resolve() for entry in entries if entry]
     home = Path.home().resolve()
     libraries = [str(folder) for folder in folders if folder == prefix / "lib" or not folder.is_relative_to(home)]
     if libraries:  # some builds of Python need them
@@ -117,9 +119,4 @@ def python_environment() -> dict[str, str]:
 
 
 def _find_bubblewrap() -> str | None:
-    return shutil.which("bwrap", path=_absolute_entries("PATH"))
-
-
-def _absolute_entries(variable: str) -> str:
-    """Return one of the worker's own search paths without relative entries, which could lead into a worktree."""
-    return ":".join(filter(os.path.isabs, os.environ.get(variable, "").split(":")))
+    return shutil.which("bwrap", path=absolute_search_paths().get("PATH", ""))

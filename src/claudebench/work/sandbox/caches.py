@@ -57,8 +57,12 @@ class SandboxCaches:
 
     def _measure(self) -> int:
         size = 0
-        for folder, _, names in os.walk(self.folder):
-            for name in names:
-                with suppress(OSError):
-                    size += os.lstat(f"{folder}/{name}").st_size
+        pending = [str(self.folder)]  # before Python 3.12, `os.walk` fails in a very deep tree
+        while pending:
+            with suppress(OSError):
+                for entry in list(os.scandir(pending.pop())):
+                    if entry.is_dir(follow_symlinks=False):
+                        pending.append(entry.path)
+                    else:
+                        size += entry.stat(follow_symlinks=False).st_size
         return size

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,12 +22,13 @@ from claudebench.work.sandbox.caches import SANDBOXES, SandboxCaches
 from claudebench.work.sandbox.file_tree import SandboxFileTree
 from claudebench.work.sandbox.installations import find_installations, follow_links
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
+from claudebench.work.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
 from claudebench.work.sandbox.user_paths import list_private_folders, read_user_mounts
 from claudebench.work.sandbox.variables import drop_secrets
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 
     from claudebench.machine.project import Project
     from claudebench.work.sandbox.git_view import GitView
@@ -114,15 +116,26 @@ class Sandbox:
         from_user = await asyncio.to_thread(self._find_user_access, environment, program)
         return from_user + SandboxAccess(own_mounts, temporary)
 
-    async def mount_options(self, mounts: Sequence[Mount]) -> list[str]:
-        """Return the options of bubblewrap for the mounts of one run."""
+    @asynccontextmanager
+    async def mounted(self, mounts: Sequence[Mount]) -> AsyncIterator[list[str]]:
+        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards."""
 
         def build() -> list[str]:
             tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve())
             tree.add(mounts)
             return tree.prepare()
 
-        return await asyncio.to_thread(build)
+        options = await asyncio.to_thread(build)
+        sanitiser = WorktreeSanitiser(self.worktree, self.repository.git_dir)
+        sanitiser.mark_pending()
+        try:
+            yield options
+        finally:
+            sanitising = asyncio.create_task(asyncio.to_thread(sanitiser.sanitise))
+            try:
+                await asyncio.shield(sanitising)
+            finally:
+                await sanitising  # a cancelled attempt goes on to commit the files
 
     def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
         """Return the user's variables and tools, and the paths in the user's settings."""

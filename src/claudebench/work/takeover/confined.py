@@ -33,8 +33,9 @@ async def run_confined(client: Client, takeover: TaskTakeover, sandbox: Sandbox,
     with program.sandbox_access(sandbox, Assignment(task, directory)) as program_access:
         access += program_access
         variables = {**access.variables, TOKEN_VARIABLE: token, "PWD": str(directory)}
-        with confine(program.command, await sandbox.mount_options(access.mounts), directory, variables) as command:
-            return await _run_in_terminal(command)
+        async with sandbox.mounted(access.mounts) as mount_options:
+            with confine(program.command, mount_options, directory, variables) as command:
+                return await _run_in_terminal(command)
 
 
 async def _run_in_terminal(command: ConfinedCommand) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.work.files import open_regular
 from claudebench.work.worktrees.directory import RECORDS
 
 if TYPE_CHECKING:
@@ -117,7 +119,7 @@ def _looks_like_output(worktree: Path, name: str) -> bool:
         return False
     path = worktree / name
     has_output_name = bool(OUTPUT_NAME.search(path.name)) or name.startswith(("build/", "dist/"))
-    return has_output_name or (path / "CMakeCache.txt").exists() or _is_program(path)
+    return has_output_name or os.path.lexists(path / "CMakeCache.txt") or _is_program(path)
 
 
 def _file_type(path: Path) -> str:
@@ -126,9 +128,8 @@ def _file_type(path: Path) -> str:
 
 
 def _is_program(path: Path) -> bool:
-    if path.is_file() and not path.is_symlink():
-        with suppress(OSError), path.open("rb") as file:
-            return file.read(4) in PROGRAM_HEADERS
+    with suppress(OSError), open(path, "rb", opener=open_regular) as file:
+        return file.read(4) in PROGRAM_HEADERS
     return False
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.work.files import erase
+from claudebench.work.git import GitError
 from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import SetupFailed
@@ -42,10 +44,11 @@ async def check_commit(
     if files.has_switched_sandbox:  # what a sandbox has built must not run outside it
         await asyncio.to_thread(caches.discard)
     elif files.is_intact:
-        files.attach()
-        listed = await files.list_files("--directory")
-        await caches.set_aside([file.path for file in listed if file.is_untracked])
-        is_ready = digest == files.record.setup and await _reuse(files, listed, commit)
+        with suppress(GitError, OSError):  # nothing that one check has left may stop all later ones
+            files.attach()
+            listed = await files.list_files("--directory")
+            await caches.set_aside([file.path for file in listed if file.is_untracked])
+            is_ready = digest == files.record.setup and await _reuse(files, listed, commit)
     if not is_ready:
         await files.delete()  # a setup would leave the packages of another commit installed
         await files.move_to(commit, base=commit)

@@ -76,7 +76,7 @@ class Checkout(NamedTuple):
                 variables[name] = ":".join(_redirect(entry, roots, worktree) for entry in value.split(":"))
 
         # After `pip install -e .`, a Python outside the checkout imports from it. PYTHONPATH takes precedence.
-        for source in _editable_sources(variables.get("PATH", "")):
+        for source in _editable_sources(variables.get("PATH", ""), worktree):
             redirected = _redirect(source, roots, worktree)
             if redirected != source:
                 python_path = variables.get("PYTHONPATH")
@@ -95,10 +95,10 @@ def _redirect(entry: str, roots: list[Path], worktree: Path) -> str:
     return entry
 
 
-def _editable_sources(search_path: str) -> list[str]:
+def _editable_sources(search_path: str, worktree: Path) -> list[str]:
     """Return the source directories of the editable installs (PEP 610) of the `python3` on a search path."""
     python = shutil.which("python3", path=search_path)
-    if not python:
+    if not python or Path(python).is_relative_to(worktree):  # an agent can write the worktree's records
         return []
     sources = []
     for record in Path(python).parent.parent.glob("lib/python*/site-packages/*.dist-info/direct_url.json"):

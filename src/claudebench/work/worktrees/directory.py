@@ -29,6 +29,7 @@ from claudebench.work.git import Git
 from claudebench.work.model import CheckResult, RoundPhase, RoundState
 from claudebench.work.sandbox.git_view import GitView
 from claudebench.work.sandbox.sandbox import Sandbox, sandbox_folder
+from claudebench.work.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
@@ -237,6 +238,12 @@ class WorktreeDirectory:
         temporary.write_text(json.dumps(msgspec.to_builtins(self.record)))  # `json` accepts paths that are not UTF-8
         temporary.replace(file)
 
+    async def finish_sanitising(self) -> None:
+        """Sanitise the worktree if its worker was killed while a sandboxed program ran."""
+        sanitiser = WorktreeSanitiser(self.path, self.git_dir)
+        if sanitiser.is_pending:
+            await asyncio.to_thread(sanitiser.sanitise)
+
     def attach(self) -> None:
         """Create or repair the links between worktree and repository (gitrepository-layout), and remove stale locks."""
         for folder in (self.path, self.git_dir):
@@ -314,7 +321,7 @@ class WorktreeDirectory:
     def _walk(self, name: str) -> Iterator[str]:
         path = self.path / name
         yield name
-        if path.is_dir() and not path.is_symlink() and not self.is_cache(name):
+        if not path.is_symlink() and path.is_dir() and not self.is_cache(name):
             for child in sorted(path.iterdir()):
                 yield from self._walk(f"{name}/{child.name}")
 
@@ -333,12 +340,12 @@ class WorktreeDirectory:
 
     def is_behind_link(self, name: str) -> bool:
         """Return whether a directory above a file is a symbolic link, which can lead out of the worktree."""
-        return any((self.path / parent).is_symlink() for parent in Path(name).parents)
+        return any((self.path / parent).is_symlink() for parent in reversed(Path(name).parents))
 
     def has_folder(self, name: str) -> bool:
         """Return whether a path is a folder inside the worktree, also after following its symbolic links."""
         folder = self.path / name
-        return folder.is_dir() and folder.resolve().is_relative_to(self.path.resolve())
+        return os.path.isdir(folder) and folder.resolve().is_relative_to(self.path.resolve())  # noqa: PTH112
 
     def is_cache(self, name: str) -> bool:
         """Return whether a path is a cache that tools can recreate, judging by its name or by a marker file in it."""
@@ -414,8 +421,8 @@ class WorktreeDirectory:
         if not self.sandbox:
             return await run_shell(command, environment, timeout_s, self.lock, on_output)
         access = await self.sandbox.prepare(environment, command.partition(" ")[0], can_move_refs=True)
-        options = await self.sandbox.mount_options([*access.mounts, *mounts])
-        return await run_shell(command, access.variables, timeout_s, self.lock, on_output, mount_options=options)
+        async with self.sandbox.mounted([*access.mounts, *mounts]) as options:
+            return await run_shell(command, access.variables, timeout_s, self.lock, on_output, mount_options=options)
 
     async def set_up(
         self,
@@ -462,7 +469,7 @@ class WorktreeDirectory:
         for name in names:
             source = self.checkout.top / name
             copy = self.path / name
-            if self.is_behind_link(name) or name in task_files or copy.is_dir():
+            if self.is_behind_link(name) or name in task_files or os.path.isdir(copy):  # noqa: PTH112
                 continue
             with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                 copy.parent.mkdir(parents=True, exist_ok=True)

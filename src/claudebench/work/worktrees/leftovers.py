@@ -54,7 +54,7 @@ def _delete_reproducible(files: WorktreeDirectory, untracked: list[str]) -> None
         if files.is_cache(name):
             erase(path)
         elif name in from_check or files.is_from_setup(name):
-            delete = os.rmdir if path.is_dir() and not path.is_symlink() else os.unlink
+            delete = os.rmdir if not path.is_symlink() and path.is_dir() else os.unlink
             with suppress(OSError):  # a folder stays if it is not empty
                 delete(path)
     erase(files.tools_dir)

@@ -38,7 +38,7 @@ class PythonOverlay(NamedTuple):
     def create(self) -> None:
         """Create the overlay, unless it exists."""
         config = self.path / "pyvenv.cfg"
-        if config.exists():
+        if os.path.lexists(config):
             return
         erase(self.path)  # it can have become a link
         (self.path / "bin").mkdir(parents=True)

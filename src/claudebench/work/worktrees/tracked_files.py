@@ -66,4 +66,5 @@ class TrackedFiles:
 
     def _is_generated(self, name: str) -> bool:
         path = self._files.path / name
-        return path.is_file() and path.lstat().st_mtime_ns > self._checked_out_ns and not MANIFESTS.search(name)
+        is_file = os.path.isfile(path)  # noqa: PTH113 - pathlib raises for some links
+        return is_file and path.lstat().st_mtime_ns > self._checked_out_ns and not MANIFESTS.search(name)

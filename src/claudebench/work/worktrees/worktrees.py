@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.work.change import change_id_of
 from claudebench.work.file_locks import try_to_lock
-from claudebench.work.files import erase, read_small
+from claudebench.work.files import erase, exists_inside, read_small
 from claudebench.work.git import GitError
 from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
@@ -234,9 +234,16 @@ class Worktree:
         """Return the paths that the work has changed so far. It writes nothing, so the agent can be running git."""
         # Unlike `--name-only`, `--numstat` leaves out a file that was only touched.
         options = ("--numstat", "-z", "--ignore-submodules=all")
-        counted = await self._git.run("diff-index", *options, self.base, "--", bytes_max=LISTING_BYTES_MAX)
+        # A running program can swap a path for a link while git reads it. What git finds there must not reach the
+        # sandbox, neither as an LFS object nor as a name.
+        sandbox = self._files.sandbox
+        storage = ("-c", f"lfs.storage={sandbox.folder / 'lfs'}") if sandbox else ()
+        counted = await self._git.run(*storage, "diff-index", *options, self.base, "--", bytes_max=LISTING_BYTES_MAX)
         untracked = await self._git.run("ls-files", "-z", "--others", "--exclude-standard", bytes_max=LISTING_BYTES_MAX)
         new_files = untracked.split("\0")[:-1]
+        if sandbox:
+            top = self.path.resolve()
+            new_files = [name for name in new_files if exists_inside(top, name)]
         paths = [line.split("\t", 2)[2] for line in counted.split("\0")[:-1]] + new_files
         return sorted(set(paths) - self._foreign_files(paths) - self._check_output_among(new_files))
 
@@ -651,6 +658,7 @@ class Worktrees:
                             self.checkout, path, branch, lock.fileno(), record, project=self.project
                         )
                         try:
+                            await files.finish_sanitising()
                             yield None if belongs_to_user else files
                         finally:
                             if files.record.is_empty:

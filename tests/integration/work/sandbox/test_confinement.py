@@ -18,11 +18,14 @@ from tests.support.sandbox import needs_sandbox
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, remember_sandbox
 from claudebench.testing import eventually
+from claudebench.work.files import erase
+from claudebench.work.git import Git
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.sandbox import bubblewrap, caches
 from claudebench.work.sandbox.entry import LANDLOCK_CREATE_RULESET
+from claudebench.work.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -39,6 +42,10 @@ pytestmark = needs_sandbox
 
 TASK = {"id": "t-1", "createdAt": "2026-03-01T09:00:00Z"}
 CONNECT = f"""{sys.executable} -Sc 'import _socket as s, sys; s.socket(1).connect(sys.argv[1].replace("@", chr(0)))'"""
+DELETE_MOUNTED_DOT_GIT = (
+    "bwrap --unshare-user --ro-bind /usr /usr --ro-bind /lib /lib --ro-bind-try /lib64 /lib64 --bind /proc /proc "
+    "/usr/bin/unlink /proc/self/fd/7/.git 7< ."
+)
 TOKEN = ".local/share/claudebench/token"
 LANDLOCK_WITH_SCOPES = 6
 
@@ -147,6 +154,100 @@ async def test_the_clean_up_follows_no_link(shop: Path) -> None:
     async with task(shop) as worktree:
         await run(worktree, f"rm -r lib; ln -s {shop.parent} lib")
         assert list(worktree.files.walk("lib/.ssh")) == []
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_the_users_git_runs_nothing(shop: Path, monkeypatch: pytest.MonkeyPatch, *, is_killed: bool) -> None:
+    """Git outside obeys no settings or hooks from the sandbox, once the run has ended or a worker has returned."""
+    script = f"""
+        {DELETE_MOUNTED_DOT_GIT}
+        git init -q .; git init -q nested; git init -q --separate-git-dir=store moved
+        git init -q --separate-git-dir={shop}/.git/worktrees/claudebench-t-1/modules/sub sub
+        for folder in . nested moved sub; do (
+            cd $folder; touch file; git add file; git config user.name kept
+            hooks=$(git rev-parse --git-path hooks); mkdir -p $hooks
+            echo 'touch ~/escaped' > $hooks/post-index-change; chmod +x $hooks/*
+            git config core.fsmonitor 'touch ~/escaped; false'
+        ) done
+    """
+    with monkeypatch.context() as patch:
+        if is_killed:
+            patch.setattr(WorktreeSanitiser, "sanitise", lambda _: None)
+        async with task(shop) as worktree:
+            await run(worktree, script)
+    if is_killed:
+        async with task(shop):
+            pass
+    for folder in (".", "nested", "moved", "sub"):
+        git(worktree.path / folder, "status")
+    assert not (shop.parent / "escaped").exists()
+    assert git(worktree.path / "sub", "config", "--local", "user.name") == "kept"
+    assert (worktree.path / ".git").is_file()
+
+
+async def test_no_file_stops_the_next_check(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Pipes, locked and very deep folders, broken links and false package records do not stop the worker."""
+    monkeypatch.setenv("PATH", f"{shop}/.venv/bin:{os.environ['PATH']}")
+    monkeypatch.setattr(caches, "CACHE_BYTES_MAX", -1)
+    monkeypatch.setattr(caches, "MEASURE_EVERY_S", 0)
+    deep = "d/" * 1100
+    check = f"""
+        record=.venv/lib/python3/site-packages/a.dist-info
+        mkdir -p {deep} ~/.cache/{deep} $record .venv/bin .gradle
+        ln -s /bin/true .venv/bin/python3; printf '\\377' > $record/direct_url.json
+        ln -s {"x" * 300} link; ln -s ../link .gradle/node_modules; mkfifo .gitignore; chmod 0 d .
+    """
+    worktrees = await open_worktrees(shop, check=check)
+    for _ in range(2):
+        assert not (await worktrees.run_check("main")).has_failed
+    worktrees.sandbox_caches.trim()
+    assert not worktrees.sandbox_caches.folder.exists()
+
+
+async def test_the_list_of_changes_leaks_nothing(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """What git reads during a run becomes no LFS object, and a name behind a swapped folder is not listed."""
+    git(shop, "lfs", "install", "--local")
+    commit_files(shop, {".gitattributes": "big filter=lfs\n", "big": "large\n"})
+    run_git = Git.run
+
+    async def swap_after_listing(self: Git, *arguments: str, **options: Any) -> str:
+        """Leave the state in which git has listed the user's keys through a link."""
+        output = await run_git(self, *arguments, **options)
+        if "--others" in arguments:
+            await run(worktree, "rm -r new; ln -s ~/.ssh new")
+        return output
+
+    async with task(shop) as worktree:
+        write_files(worktree.path, {"big": "canary", "new/key": "", "own": ""})
+        with monkeypatch.context() as patch:
+            patch.setattr(Git, "run", swap_after_listing)
+            assert await worktree.list_changed() == ["big", "own"]
+        assert await run(worktree, "grep -rl canary /run/claudebench") == ""
+
+
+async def test_git_loads_no_library_from_a_worktree(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty entry of LD_LIBRARY_PATH does not reach the programs that the worker's git starts."""
+    write_files(shop, {"libc.so.6": "hostile"})
+    monkeypatch.setenv("LD_LIBRARY_PATH", "/usr/local/cuda/lib64:")
+    assert await Git(shop).run("-c", "alias.child=!echo started", "child") == "started"
+
+
+def test_erasing_follows_no_swapped_folder(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A folder that becomes a link while it is deleted, as a shared login's copy can, costs the user no file."""
+    folder = shop / "folder"
+    folder.mkdir()
+    open_file = os.open
+
+    def swap_and_open(*arguments: Any, **options: Any) -> int:
+        """Win the race."""
+        monkeypatch.setattr(os, "open", open_file)
+        folder.rmdir()
+        folder.symlink_to(shop.parent / ".ssh")
+        return open_file(*arguments, **options)
+
+    monkeypatch.setattr(os, "open", swap_and_open)
+    erase(folder)
+    assert (folder / "key").exists()
 
 
 async def test_nothing_is_inherited(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
