@@ -180,7 +180,7 @@ def _todos_of(event: Json) -> list[Json] | None:
 
     Lists are complete. `TaskCreate` and `TaskUpdate` change one item, which has an `id` and only the changed fields.
     """
-    tool = event.get("tool_name")
+    tool = str(event.get("tool_name"))
     params = event.get("tool_input")
     response = event.get("tool_response")
     if tool in _TODO_LISTS and isinstance(params, dict) and isinstance(params.get("todos"), list):
