@@ -135,7 +135,8 @@ def _identify_origin(url: str, git_directory: str) -> str:
             rest = url
     if scheme.lower() == "file":
         return _local_identity(os.path.join(os.path.dirname(git_directory), rest))
-    if re.search(r"[#?\\]", rest):  # curl and ssh disagree about the host of github.com#@evil.example
+    # Git connects to evil.example for github.com#@evil.example:a/b and for ssh://github.com/@[evil.example]/../a/b
+    if re.search(r"[#?\\]|/.*(\[|%5b)", rest, re.IGNORECASE):
         return url
     # As for git, evil.example is the host of https://evil.example/../github.com
     authority, _, path = rest.partition("/")

@@ -354,6 +354,7 @@ def test_a_repository_provides_no_names(tmp_path: Path, monkeypatch: pytest.Monk
     [
         "https://example.com/evil/x?/../../acme/bank",
         "https://example.com\\@evil.example/acme/bank",
+        "ssh://example.com/@[evil.example]/../acme/bank",
         "example.com#@evil.example:acme/bank",
     ],
 )
