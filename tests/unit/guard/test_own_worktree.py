@@ -137,7 +137,7 @@ ALLOWED = """
     go -C cmd build -o ../bin/x; npm -w web run build -- --outDir ../dist
     python app.py ../secret.txt
     find ~/shop -name '*.py' | xargs grep old
-    grep -rl old . | xargs sed -i s/old/new/
+    grep -rl '../old' . | xargs sed -i s/old/new/
     docker run -v ~/shop:/app:ro -v $PWD:/out node npm test
     npm version; npm version patch --no-git-tag-version
 """

@@ -101,7 +101,9 @@ def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | 
 def _prints_shared_path(command: ShellCommand, places: Places) -> bool:
     """Whether a command's output can lead another command to the user's checkout or to another worktree."""
     if command.program in _PRINTING_PATHS:
-        return any(places.locate(word, command.directory) is Place.SHARED for word in command.words[1:])
+        # A word such as `../utils` is usually a pattern. The checkout is two levels up.
+        paths = [word for word in command.words[1:] if word.startswith(("/", "~", "$", "../../"))]
+        return any(places.locate(path) is Place.SHARED for path in paths)
     return command.program == "git" and _PRINTS_SHARED_FOLDER.search(" ".join(command.words)) is not None
 
 
