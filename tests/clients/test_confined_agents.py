@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -116,3 +117,22 @@ async def finish_by_hand(agent: str, user: User, api: ScriptedApi) -> None:
         await terminal.has_shown("What next")
         terminal.type("s\r")
         assert await terminal.process.wait() == 0
+
+
+@pytest.mark.parametrize("option", ["--sandbox", "--no-sandbox"])
+async def test_claude_code_keeps_the_settings_of_the_checkout(option: str, user: User) -> None:
+    """The user's local permission rules hold in a worktree, and without the sandbox it also has its memory."""
+    agent = "claude-code"
+    scratch_repository(user.repository, {"build.sh": "git config core.hooksPath .husky"})
+    write_files(user.repository, {".claude/settings.local.json": '{"permissions": {"deny": ["Bash(uname:*)"]}}'})
+    project = re.sub(r"[\W_]", "-", str(user.repository))
+    write_files(user.home, {f".claude/projects/{project}/memory/MEMORY.md": "REMEMBERED"})
+    await user.claudebench("task", "create", "Build it")
+
+    with ScriptedApi([shell(agent, "uname"), shell(agent, "sh build.sh; touch built")]) as api:
+        async with user.start_preset(agent, api, option, "--check", "") as worker:
+            await worker.process.communicate()
+
+    assert "denied" in api.results[0]
+    assert ("REMEMBERED" in json.dumps(api.requests)) == (option == "--no-sandbox")
+    assert "husky" not in git(user.repository, "config", "--list")

@@ -7,6 +7,7 @@ import os
 import re
 from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING
@@ -80,6 +81,7 @@ class AgentProgram(Program):
         with ExitStack() as run:
             try:
                 needs = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
+                needs = replace(needs, settings=needs.settings | needs.find_local_settings(sandbox.checkouts[0]))
                 access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations))
             except ValueError as error:
                 raise CannotConfine(f"{self.name} cannot run in the sandbox: {error}") from None

@@ -103,7 +103,7 @@ def find_git_directory(folder: str) -> str:
     if not os.path.isfile(os.path.join(path, "HEAD")):
         return ""
     common_dir = read_start(os.path.join(path, "commondir")).strip()  # '' except in a linked worktree
-    if common_dir == PRIVATE_SETTINGS:
+    if common_dir.startswith(PRIVATE_SETTINGS):
         common_dir = "../.."
     return os.path.realpath(os.path.join(path, common_dir))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -60,6 +61,7 @@ def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
     return SandboxNeeds(
         folders=[folder],
         settings={file: _adapt_settings(settings, keys) for file, settings in settings_by_file.items()},
+        find_local_settings=partial(_find_local_settings, keys=keys),
         state={folder / ".claude.json": _select_state(read_json(user_servers(home)))},
         instructions=find_paths(folder, "CLAUDE.md rules/*.md"),
         readable=find_paths(folder, READABLE),
@@ -69,6 +71,14 @@ def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
         # CLAUDE_CONFIG_DIR also moves `.claude.json` from the home into the folder.
         variables={**select_variables(keys, environment), "CLAUDE_CONFIG_DIR": str(folder), "DISABLE_AUTOUPDATER": "1"},
     )
+
+
+def _find_local_settings(checkout: Path, keys: Sequence[str]) -> dict[Path, str]:
+    """Return the user's settings for one repository, such as permission rules. They apply in all its worktrees."""
+    file = checkout / ".claude/settings.local.json"
+    if os.path.realpath(file) != str(file) or not file.is_file():  # a repository's link could name any file
+        return {}
+    return {file: _adapt_settings(read_json(file), keys)}
 
 
 def _adapt_settings(settings: Json, keys: Sequence[str]) -> str:

@@ -45,6 +45,7 @@ class SandboxNeeds:
         folders: the agent's folders. Each run begins with empty ones, so it cannot leave settings for the next run.
         sealed: other folders from which it loads settings. They are read-only, and empty unless `readable`.
         settings: the texts of read-only files: the user's settings, without other programs' secrets.
+        find_local_settings: receives the user's checkout, and returns further `settings` that the agent reads there.
         state: the texts of the files with which those folders begin. The agent's changes are discarded.
         instructions: files such as CLAUDE.md. They and their `@imports` are readable.
         readable: other files and folders of the user, such as skills.
@@ -59,6 +60,7 @@ class SandboxNeeds:
     folders: Sequence[Path]
     sealed: Sequence[Path] = ()
     settings: Mapping[Path, str]
+    find_local_settings: Callable[[Path], Mapping[Path, str]] = lambda _checkout: {}
     state: Mapping[Path, str] = field(default_factory=dict)
     instructions: Sequence[Path]
     readable: Sequence[Path]

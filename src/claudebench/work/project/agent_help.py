@@ -58,6 +58,7 @@ CONTRIBUTING.md and the scripts that these name. Follow these rules:
 
 - Neither command may rewrite a tracked file. Run formatters in their checking mode, and install the locked versions.
 - Install packages only inside the checkout, such as in .venv or node_modules. Use no sudo and no global install.
+- Leave out CI steps that change the machine, such as `corepack enable`, `rustup component add`, `git config --global`.
 - Install no Git hooks, as `pre-commit install` would. This checkout shares them with the user's.
 - Use the tools that this machine has, one language version, and relative paths.
 - Leave out steps that need a service, a container or a secret, that publish something, or that watch for changes.
@@ -202,7 +203,7 @@ async def _run_program(
     assignment = Assignment(job.task, folder, prompt=job.task["description"], sandbox=files.sandbox)
     environment = {**files.environment, "PWD": str(folder)}
     try:
-        with files.protect_settings():
+        with files.protect_settings(is_for_agent=True):
             ending = await runner.run_once(job, program, assignment, environment, [files.lock])
     except (FailTask, Unguarded) as error:
         return str(error)

@@ -192,7 +192,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     attempt.reporter.set_stage(job, stage, program.name)
     job.note(f"{program.name} starts {stage}")
     try:
-        with worktree.files.protect_settings():
+        with worktree.files.protect_settings(is_for_agent=True):
             async with reporting_changed_files(attempt, worktree):
                 ending = await attempt.programs.run_once(
                     job, program, assignment, worktree.environment, [worktree.lock]

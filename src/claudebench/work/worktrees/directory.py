@@ -405,9 +405,11 @@ class WorktreeDirectory:
         with self.protect_settings():
             return await self.run_shell(command, environment, project.timeout_s, on_output)
 
-    def protect_settings(self) -> AbstractContextManager[None]:
+    def protect_settings(self, *, is_for_agent: bool = False) -> AbstractContextManager[None]:
         """Keep programs from changing the user's git settings and hooks during a block. A sandbox already does."""
-        return nullcontext() if self.sandbox else private_settings(self.git_dir, self.checkout.common_dir)
+        if self.sandbox:
+            return nullcontext()
+        return private_settings(self.git_dir, self.checkout.common_dir, is_for_agent=is_for_agent)
 
     async def run_shell(
         self,

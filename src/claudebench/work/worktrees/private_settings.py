@@ -27,7 +27,7 @@ NO_PRUNING = b"\n[extensions]\npreciousObjects = true\n[gc]\nauto = 0\n[maintena
 
 
 @contextmanager
-def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
+def private_settings(git_dir: Path, common_dir: Path, *, is_for_agent: bool) -> Iterator[None]:
     """Discard the changes that programs in a worktree make to git's settings and hooks during the block."""
     private = git_dir / PRIVATE_SETTINGS
     shutil.rmtree(private, ignore_errors=True)
@@ -41,7 +41,7 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
         (private / name).symlink_to(common_dir / name)
     # `git clone .` refuses to copy a linked `objects`. If it finds this file, it fetches instead. Nothing reads it.
     (git_dir / "shallow").touch()
-    _set_common_dir(git_dir, PRIVATE_SETTINGS)
+    _set_common_dir(git_dir, _create_detour(private) if is_for_agent else PRIVATE_SETTINGS)
     try:
         yield
     finally:
@@ -51,6 +51,17 @@ def private_settings(git_dir: Path, common_dir: Path) -> Iterator[None]:
             with suppress(OSError):
                 shutil.copytree(private / "lfs", common_dir / "lfs", symlinks=True, dirs_exist_ok=True)
         shutil.rmtree(private, ignore_errors=True)
+
+
+def _create_detour(private: Path) -> str:
+    """Return a `commondir` that leads to the private directory, but to the user's if `..` is resolved as text.
+
+    Claude Code does the latter to find the checkout, with its local settings, permission rules and memory. So do some
+    installers of hooks, which is why the setup and the check get the direct path.
+    """
+    (private / "four/levels/further/down").mkdir(parents=True)
+    (private / "detour").symlink_to("four/levels/further/down")
+    return f"{PRIVATE_SETTINGS}/detour/../../../.."
 
 
 def _adapt_config(config: bytes) -> bytes:
