@@ -1,4 +1,4 @@
-"""Limits the size of the download caches that a repository's sandboxes share."""
+"""The download caches that a repository's sandboxes share, and the limit on their size."""
 
 from __future__ import annotations
 
@@ -6,19 +6,52 @@ import fcntl
 import os
 import time
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.files import erase, read_small
+from claudebench.work.sandbox.policy import Mount
+from claudebench.work.sandbox.registry_settings import expand_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
 SANDBOXES = ".sandbox"
 CACHE_BYTES_MAX = 10_000_000_000
 MEASURE_EVERY_S = 24 * 3600  # measuring can take seconds
+
+
+class ToolHome(NamedTuple):
+    """The folder of a tool that keeps its downloads beside its settings. Only `downloads` and `locks` are shared."""
+
+    variable: str
+    default_name: str
+    downloads: tuple[str, ...]
+    locks: tuple[str, ...] = ()
+
+
+TOOL_HOMES = (
+    ToolHome("CARGO_HOME", ".cargo", ("registry", "git"), locks=(".package-cache", ".package-cache-mutate")),
+    ToolHome("GRADLE_USER_HOME", ".gradle", ("caches", "wrapper", "jdks")),
+    ToolHome("MAVEN_USER_HOME", ".m2", ("repository", "wrapper")),
+)
+
+
+def mount_downloads(cache: Path, environment: Mapping[str, str], untrusted: Sequence[Path]) -> Iterator[Mount]:
+    """Yield the mounts for `TOOL_HOMES`. Their sources lie beside `cache`, where no sandbox can replace them."""
+    for tool in TOOL_HOMES:
+        target = expand_path(environment.get(tool.variable) or f"~/{tool.default_name}", environment)
+        if not target.is_absolute() or any(map(target.is_relative_to, untrusted)):
+            continue
+        source = cache.with_name(cache.name + tool.default_name)
+        for name in tool.downloads:
+            (source / name).mkdir(parents=True, exist_ok=True)
+        for name in tool.locks:
+            (source / name).touch()
+        for name in (*tool.downloads, *tool.locks):
+            yield Mount(source / name, target / name, is_writable=True)
 
 
 class SandboxCaches:

@@ -18,7 +18,7 @@ from claudebench.errors import SettingsError
 from claudebench.machine.membership import URL_FILE, find_membership
 from claudebench.work.files import read_small
 from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
-from claudebench.work.sandbox.caches import SANDBOXES, SandboxCaches
+from claudebench.work.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
 from claudebench.work.sandbox.file_tree import SandboxFileTree
 from claudebench.work.sandbox.installations import find_installations, follow_links
 from claudebench.work.sandbox.policy import Mount, SandboxAccess
@@ -148,7 +148,8 @@ class Sandbox:
         untrusted = (*self.checkouts, self.repository.common_dir, self.worktree.parent.resolve(), *writable)
         tools = find_tool_access(variables, ToolFolders(self.checkouts[0], self.folder / "settings", untrusted))
         installation = find_installations([Path(program)], Path.home(), untrusted)
-        return SandboxAccess(installation, variables) + tools + SandboxAccess(user_mounts)
+        access = SandboxAccess(installation, variables) + tools
+        return access + SandboxAccess([*mount_downloads(self.cache, access.variables, untrusted), *user_mounts])
 
     def _list_hidden(self) -> list[Path]:
         folders = [*list_private_folders(self.checkouts[0]), *self.checkouts, self.repository.common_dir]

@@ -5,14 +5,19 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 from claudebench.client.address import find_own_server, parse_url
 from claudebench.errors import SettingsError
+from claudebench.settings import load
 from claudebench.work.sandbox.bubblewrap import PROBE_TIMEOUT_S, confine, python_environment
 from claudebench.work.sandbox.ports import reserve_ports
+from claudebench.work.sandbox.user_paths import hide_data_dir
 
 PROBE = Path(__file__).resolve().with_name("server_probe.py")
+NO_RESPONSE = "the server at {} does not respond; type: claudebench doctor"
 PROBLEMS = {
     "open": (
         "accepts requests from the sandbox without a token, so a program could leave the sandbox through it. "
@@ -29,9 +34,11 @@ PROBLEMS = {
 def require_closed_server(url: str) -> None:
     """Raise `SettingsError` with the remedy, unless the server refuses a sandbox's requests without a token.
 
-    This also reserves the server's port, and the port to which the user's other programs connect by default.
+    This also reserves the server's port, and the port to which the user's other programs connect by default. It
+    hides the data directories of both.
     """
     reserve_ports(parse_url(server).port for server in (url, find_own_server()))
+    hide_data_dir(load().data_dir)
     command = (os.path.realpath(sys.executable), "-P", "-S", str(PROBE), url)
     with confine(command, mount_everything(), Path("/"), python_environment()) as confined:
         try:
@@ -46,11 +53,29 @@ def require_closed_server(url: str) -> None:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise SettingsError(f"the server at {url} does not respond; type: claudebench doctor") from None
+            raise SettingsError(NO_RESPONSE.format(url)) from None
     if probe.stdout != "closed":
         reason = probe.stderr.strip().rpartition("\n")[2]
         unreachable = f"is not available ({reason}); if it does not run, type: claudebench up --detach"
         raise SettingsError(f"the server at {url} {PROBLEMS.get(probe.stdout, unreachable)}")
+    if data_dir := _ask_for_data_dir(url):
+        hide_data_dir(Path(data_dir))
+
+
+def _ask_for_data_dir(url: str) -> str:
+    """Return the data directory of a server that this user runs on this machine, or ''."""
+    parts = urlsplit(url)
+    if parts.scheme != "http":
+        return ""
+    connection = HTTPConnection(parts.netloc.rpartition("@")[2], timeout=PROBE_TIMEOUT_S)
+    try:
+        connection.request("GET", f"{parts.path}/health?live")
+        with connection.getresponse() as response:
+            return unquote(response.getheader("claudebench-data-dir", ""))
+    except (OSError, HTTPException):
+        raise SettingsError(NO_RESPONSE.format(url)) from None
+    finally:
+        connection.close()
 
 
 def mount_everything() -> list[str]:

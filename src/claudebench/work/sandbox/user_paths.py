@@ -17,11 +17,18 @@ if TYPE_CHECKING:
 
 REPLACED_FOLDERS = frozenset({"/", "/dev", "/proc", "/run", "/tmp"})  # noqa: S108 - only compared
 
+_data_dirs: set[Path] = set()
+
+
+def hide_data_dir(folder: Path) -> None:
+    """Hide a data directory other than the default one from every sandbox that this process starts from now on."""
+    _data_dirs.add(folder.resolve())
+
 
 def list_private_folders(checkout: Path) -> list[Path]:
     """Return the real paths of ClaudeBench's data and settings, and of a main checkout's `.git` and worktrees."""
     folders = (default_data_dir(), projects_file().parent, projects_file(), checkout / ".git", f"{checkout}.worktrees")
-    return [Path(os.path.realpath(folder)) for folder in folders]
+    return [Path(os.path.realpath(folder)) for folder in folders] + sorted(_data_dirs)
 
 
 def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:

@@ -23,9 +23,10 @@ from claudebench.work.git import Git
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import Replayer
-from claudebench.work.sandbox import bubblewrap, caches
+from claudebench.work.sandbox import bubblewrap, caches, ports, user_paths
 from claudebench.work.sandbox.entry import LANDLOCK_CREATE_RULESET
 from claudebench.work.sandbox.sanitising import WorktreeSanitiser
+from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
     from tests.integration.work.backlog import Backlog
 
+    from claudebench.testing import Server
     from claudebench.work.worktrees.worktrees import Worktree
 
 pytestmark = needs_sandbox
@@ -342,6 +344,27 @@ async def test_an_earlier_process_stops_checking_outside(shop: Path) -> None:
     remember_sandbox(shop, is_on=True)
     with pytest.raises(MergeQueuePaused, match="switched on"):
         await checker.try_once("main", "")
+
+
+async def test_tools_share_downloads_but_no_settings(shop: Path) -> None:
+    """The next task finds the downloads of Cargo, Gradle and Maven, but not their settings. The check finds neither."""
+    downloads = [".cargo/registry/x", ".gradle/caches/x", ".m2/repository/x"]
+    search = "cd; find . -name x | cut -c3- | sort"
+    async with task(shop) as worktree:
+        await run(worktree, f"cd; touch .cargo/x {' '.join(downloads)}")
+    async with task(shop) as worktree:
+        assert (await run(worktree, search)).split() == downloads
+    worktrees = await open_worktrees(shop, check=search)
+    assert (await worktrees.run_check("main")).output == ""
+
+
+async def test_a_custom_data_directory_is_hidden(shop: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The operator token of a server with `--data-dir` cannot be read, even below a readable folder."""
+    monkeypatch.setattr(ports, "_reserved", set())
+    monkeypatch.setattr(user_paths, "_data_dirs", set())
+    await asyncio.to_thread(require_closed_server, server.url)
+    async with task(shop, sandbox_read=(str(server.data_dir.parent),)) as worktree:
+        assert await run(worktree, f"ls {server.data_dir}") == ""
 
 
 async def test_large_caches_are_emptied(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
