@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def private_store() -> Iterator[str]:
+def private_store(*extra_options: str) -> Iterator[str]:
     """Run a store for the duration of a `with` block and return the path of its socket."""
     with tempfile.TemporaryDirectory(prefix="cb-") as folder:
         socket = Path(folder) / "s"
         options = ("--port", "0", "--unixsocket", str(socket), "--save", "", "--dir", folder)
-        with subprocess.Popen([find_engine().path, *options], stdout=subprocess.DEVNULL) as process:
+        with subprocess.Popen([find_engine().path, *options, *extra_options], stdout=subprocess.DEVNULL) as process:
             try:
                 while not socket.exists():
                     assert process.poll() is None, "the store ended"

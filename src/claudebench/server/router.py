@@ -27,7 +27,6 @@ from claudebench.server.access import sign_in_pages
 from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl
 from claudebench.server.dashboard import assets, updates
 from claudebench.server.dashboard.page import PageRequest
-from claudebench.server.store import is_store_open
 from claudebench.server.transports import hooks, http, jsonrpc, mcp, rest, sse, websocket
 from claudebench.server.transports.access_policy import HOOKS_PREFIX, MCP_PATH, CallerAccess
 from claudebench.server.transports.connections import HttpConnections, StreamConnections
@@ -310,7 +309,7 @@ class RequestRouter:
         health = await app.health(identity or OWN_AGENT)
         status = 200 if health.status != "unhealthy" else 503
         response = HttpResponse(status, encode_json(health if identity else {"status": health.status}))
-        if request.protocol.may_be_sandboxed and is_store_open(app.settings):  # `work --sandbox` then stops
+        if request.protocol.may_be_sandboxed and app.store.is_open:  # `work --sandbox` then stops
             return replace(response, headers=(*response.headers, http.OPEN_STORE_HEADER))
         return response
 

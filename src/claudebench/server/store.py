@@ -62,6 +62,7 @@ class ServerStore:
     connection: Connection
     blocking: Connection
     durability: str
+    is_open: bool  # whether any local program can use the store
     halts_file: Path | None  # where the main process keeps a copy of the halts
 
     def __init__(self, settings: Settings, data_dir: DataDir, child: ChildSpec | None) -> None:
@@ -98,7 +99,9 @@ class ServerStore:
             self.connection.on_full_disk = reserve.release
         await self.connection.open(EMBEDDED_WITHIN_S if self._embedded else EXTERNAL_WITHIN_S)
         closing.push_async_callback(self.connection.close)
-        self.durability = describe_loss(self._settings, await read_infos(self.connection))
+        infos = await read_infos(self.connection)
+        self.durability = describe_loss(self._settings, infos)
+        self.is_open = _is_open(address, infos)
         if NO_AOF in self.durability:
             log.warning(NO_AOF, fix="set appendonly to yes in the store")
         await check_schema_version(self.connection)
@@ -187,12 +190,10 @@ class ServerStore:
         return ""
 
 
-def is_store_open(settings: Settings) -> bool:
-    """Return whether the store is reached over TCP without a password or a client certificate."""
-    if not settings.redis_url:
-        return False
-    address = StoreAddress.from_url(settings.redis_url)
-    return not (address.socket or address.password or address.ssl_certfile)
+def _is_open(address: StoreAddress, infos: list[dict[str, str]]) -> bool:
+    """Return whether the store accepts TCP connections without a password or a client certificate."""
+    has_port = not address.socket or any(info.get("tcp_port", "0") != "0" for info in infos)
+    return has_port and not (address.password or address.ssl_certfile)
 
 
 def open_data_dir(data_dir: DataDir, closing: AsyncExitStack, *, lock: bool) -> ServerTokens:

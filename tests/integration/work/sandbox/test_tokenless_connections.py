@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import json
+import socket
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.integration.members.test_ended_access import accepted, sign_in
+from tests.scripts.private_store import private_store
 from tests.support.sandbox import needs_sandbox
 
 from claudebench.errors import SettingsError
@@ -98,3 +100,13 @@ async def test_a_captured_cookie_is_useless(server: Server) -> None:
 
     assert await run_python("-S", "-c", READ_METRICS, str(server.port), json.dumps(browser)) == "401\n"
     assert await accepted(server, browser=browser)
+
+
+async def test_an_open_store_stops_the_worker(tmp_path: Path) -> None:
+    """A store's TCP port without a password counts even if the server uses its Unix socket."""
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        _, port = unused.getsockname()
+    with private_store("--port", str(port), "--bind", "127.0.0.1") as path:
+        async with serve(tmp_path / "data", "--redis-url", f"unix://{path}") as server:
+            with pytest.raises(SettingsError, match="store on TCP"):
+                await asyncio.to_thread(require_closed_server, server.url)
