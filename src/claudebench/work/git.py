@@ -48,13 +48,14 @@ class Git:
     """Runs git in a directory. `options` come before the subcommand.
 
     `locks` are descriptors of locked files. Git inherits them, so the locks last until git ends, even if the worker
-    dies. With `must_finish`, a cancelled call waits for git instead of stopping it.
+    dies. With `must_finish`, a cancelled call waits for git instead of stopping it. `timeout_s` limits each `run`.
     """
 
     directory: Path
     options: tuple[str, ...] = ()
     locks: tuple[int, ...] = ()
     must_finish: bool = False
+    timeout_s: float | None = None
 
     async def run(
         self,
@@ -71,7 +72,13 @@ class Git:
         """
         process = await self._spawn(arguments, env, bytes_max)
         try:
-            output, errors = await process.communicate(stdin)
+            async with asyncio.timeout(self.timeout_s):
+                output, errors = await process.communicate(stdin)
+        except TimeoutError:
+            with suppress(OSError):  # it has ended
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
+            raise GitError(f"git {arguments[0]} did not end in {self.directory}") from None
         except asyncio.CancelledError:
             if self.must_finish:
                 await process.communicate()

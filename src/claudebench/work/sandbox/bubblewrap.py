@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
 ENTRY = Path(__file__).resolve().with_name("entry.py")
+ENTRY_INSIDE = "/.claudebench-entry.py"  # under uvx, its own path is in `~/.cache`, where another task could swap it
 ISOLATION = (
     "--unshare-user", "--unshare-pid", "--unshare-ipc", "--cap-drop", "ALL", "--new-session",
     "--as-pid-1", "--die-with-parent", "--dev", "/dev", "--proc", "/proc", "--chdir", "/",
@@ -77,9 +78,10 @@ def confine(
         fields = [str(sandbox_mark()), ruleset, str(directory), *assignments]
         start_file.write(os.fsencode("\0".join(fields)))
         start_file.flush()
-        entry = (os.path.realpath(sys.executable), "-P", "-S", str(ENTRY), str(start_file.fileno()))
+        entry = (os.path.realpath(sys.executable), "-P", "-S", ENTRY_INSIDE, str(start_file.fileno()))
+        mounts = (*mount_options, "--ro-bind", str(ENTRY), ENTRY_INSIDE)
         yield ConfinedCommand(
-            arguments=(bubblewrap, *ISOLATION, *capabilities, *seccomp, *mount_options, "--", *entry, *command),
+            arguments=(bubblewrap, *ISOLATION, *capabilities, *seccomp, *mounts, "--", *entry, *command),
             environment=python_environment(),
             start_file=start_file.fileno(),
             registration=registration,

@@ -8,15 +8,18 @@ from __future__ import annotations
 import os
 import re
 import stat
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from claudebench.work import git
 from claudebench.work.files import erase, read_small
 
 PENDING = "needs-sanitising"
 """A file in the worktree's git directory, which outlasts a killed worker. It has the text of `.git` before the run."""
 DEPTH_MAX = 100
 PATH_BYTES_MAX = 3_500  # with one more name, a path stays below Linux's limit
+LISTING_TIMEOUT_S = 30
 POINTER_PREFIX = b"gitdir: "
 SECTION = re.compile(rb'\[(\w+)( "[^"\\\0]*")?\]')
 SETTING = re.compile(rb'\s*(\w+) = [^"\\\0]*')
@@ -114,6 +117,20 @@ def _sanitise_repository(folder: Path) -> None:
     if harmless != original:
         erase(folder / "config")
         (folder / "config").write_bytes(harmless)
+    if (folder / "index").exists() and not _has_harmless_index(folder):
+        erase(folder / "index")
+
+
+def _has_harmless_index(git_dir: Path) -> bool:
+    """Return whether all paths in an index stay in its worktree. Git would enter a submodule named `../../x`."""
+    command = ["git", *git.SETTINGS, f"--git-dir={git_dir}", "ls-files", "-z"]
+    try:
+        paths = subprocess.check_output(  # noqa: S603
+            command, cwd="/", env=git.environment(), stderr=subprocess.DEVNULL, timeout=LISTING_TIMEOUT_S
+        )
+    except subprocess.SubprocessError:
+        return False
+    return not any(path.startswith(b"/") or b".." in path.split(b"/") for path in paths.split(b"\0"))
 
 
 def _filter_config(config: bytes) -> bytes:

@@ -64,6 +64,7 @@ GIT_SETTINGS = (
     "-c", "core.ignoreStat=false", "-c", "core.trustctime=true", "-c", "core.checkStat=default",
 )  # fmt: skip
 """With these, git writes all files, in parallel, and notices each change to them."""
+SANDBOXED_GIT_TIMEOUT_S = 1_800  # a huge sparse file, or a server named in `.lfsconfig`, can keep git busy for ever
 ERASER = ThreadPoolExecutor(1)
 """Deletes files in the background. A disk that discards freed blocks can need a minute for a large worktree."""
 
@@ -204,7 +205,10 @@ class WorktreeDirectory:
         # Keeps the base from garbage collection after the landing branch was rewritten.
         self._base_ref = f"refs/claudebench/bases/{path.name}"
         settings = (*GIT_SETTINGS, *checkout.filters)
-        self.git = Git(path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,))
+        timeout_s = SANDBOXED_GIT_TIMEOUT_S if project.sandbox else None
+        self.git = Git(
+            path, (f"--git-dir={self.git_dir}", f"--work-tree={path}", *settings), (lock,), timeout_s=timeout_s
+        )
         self.tools_dir, self.environment, self._overlay = plan_tools(checkout, path)
         self.environment["PORT"] = str(record.port)
         self.sandbox: Sandbox | None = None

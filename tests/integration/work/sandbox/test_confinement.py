@@ -19,12 +19,13 @@ from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, remember_sandbox
 from claudebench.testing import eventually
 from claudebench.work.files import erase
-from claudebench.work.git import Git
+from claudebench.work.git import Git, GitError
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import Replayer
 from claudebench.work.sandbox import bubblewrap, caches, ports, user_paths
 from claudebench.work.sandbox.entry import LANDLOCK_CREATE_RULESET
+from claudebench.work.sandbox.policy import Mount
 from claudebench.work.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.sandbox.user_paths import read_user_mounts
@@ -163,14 +164,16 @@ async def test_the_users_git_runs_nothing(shop: Path, monkeypatch: pytest.Monkey
     """Git outside obeys no settings or hooks from the sandbox, once the run has ended or a worker has returned."""
     script = f"""
         {DELETE_MOUNTED_DOT_GIT}
-        git init -q .; git init -q nested; git init -q --separate-git-dir=store moved
+        git init -q .; git init -q ~/.cache; git init -q nested; git init -q --separate-git-dir=store moved
         git init -q --separate-git-dir={shop}/.git/worktrees/claudebench-t-1/modules/sub sub
-        for folder in . nested moved sub; do (
+        for folder in . nested moved sub ~/.cache; do (
             cd $folder; touch file; git add file; git config user.name kept
             hooks=$(git rev-parse --git-path hooks); mkdir -p $hooks
             echo 'touch ~/escaped' > $hooks/post-index-change; chmod +x $hooks/*
             git config core.fsmonitor 'touch ~/escaped; false'
         ) done
+        git -C nested update-index --add --cacheinfo 160000,{"1" * 40},UP/UP/.sandbox/caches/tasks
+        sed -i s,UP/UP,../.., nested/.git/index
     """
     with monkeypatch.context() as patch:
         if is_killed:
@@ -227,6 +230,13 @@ async def test_the_list_of_changes_leaks_nothing(shop: Path, monkeypatch: pytest
         assert await run(worktree, "grep -rl canary /run/claudebench") == ""
 
 
+async def test_git_does_not_wait_for_ever(shop: Path) -> None:
+    """Git is stopped at its time limit."""
+    os.mkfifo(shop / "pipe")
+    with pytest.raises(GitError, match="did not end"):
+        await Git(shop, timeout_s=0.05).run("config", "--file=pipe", "--list")
+
+
 async def test_git_loads_no_library_from_a_worktree(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An empty entry of LD_LIBRARY_PATH does not reach the programs that the worker's git starts."""
     write_files(shop, {"libc.so.6": "hostile"})
@@ -265,6 +275,14 @@ async def test_nothing_is_inherited(shop: Path, monkeypatch: pytest.MonkeyPatch)
     """
     async with task(shop, setup="ln -s /bin/false bwrap") as worktree:
         assert (await run(worktree, script)).split() == ["0", "1", "2"] * 2
+
+
+async def test_the_first_process_cannot_be_replaced(shop: Path) -> None:
+    """The sandbox starts with our own code, whatever another task has put at its path."""
+    replaced = Mount(shop / "a", bubblewrap.ENTRY)
+    async with task(shop) as worktree:
+        result = await worktree.files.run_shell("true", worktree.environment, 60, lambda _: None, [replaced])
+    assert not result.has_failed
 
 
 async def test_abstract_sockets_are_closed(shop: Path) -> None:
