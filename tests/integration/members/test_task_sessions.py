@@ -100,6 +100,13 @@ async def test_an_agent_can_do_its_task(team: Team, confined: HookedAgent) -> No
     assert (report["outcome"], report["instanceId"]) == ("question", "claude-2")
 
 
+async def test_an_agent_can_restore_its_worktree(confined: HookedAgent) -> None:
+    """A sandbox has no undo snapshots. That must not make an unattended agent wait for approval."""
+    run = partial(confined.hook, "PreToolUse", tool_name="Bash")
+    for command in ("git restore .", "git checkout 52fed9abaf54 -- tests", "git reset --hard"):
+        assert "permissionDecision" not in await run(tool_input={"command": command})
+
+
 async def test_no_command_route_or_tool_leaves_the_task(team: Team, confined: HookedAgent) -> None:
     """Everything is refused, or refuses another task. MCP lists exactly the tools that work."""
     before = await team.agents.call("task.get", id="t-2")

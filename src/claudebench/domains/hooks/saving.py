@@ -7,6 +7,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
+from pathlib import PurePath
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 SUMMARY_MAX = 300  # characters
 MIN_SEARCH_S = 0.5  # time to search for uncommitted work, even if the snapshot has used up the wait
 ELSEWHERE = CallSnapshot("the server runs on another machine, or as another user")
+IN_SANDBOX = CallSnapshot("files in a sandbox are not saved")
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
 
@@ -56,6 +58,7 @@ class CallSaving:
     is_local: bool  # the agent runs on the server's machine, so its files can be saved
     effects: SharedEffects
     snapshot: CallSnapshot = ELSEWHERE
+    worktree: str = ""  # the task's worktree, if the agent runs in a sandbox
     began_s: float = field(default_factory=monotonic)
 
     @classmethod
@@ -88,7 +91,8 @@ class CallSaving:
             discarded=effects.discarded,
             runs_git=writes.runs_git,
         )
-        return cls(request, start, snapshots, is_local, effects)
+        worktree = context.identity.worktree
+        return cls(request, start, snapshots, is_local, effects, IN_SANDBOX if worktree else ELSEWHERE, worktree)
 
     async def save(self) -> None:
         """Take the snapshot. From then on, changes of the checkout count as the call's changes."""
@@ -103,7 +107,7 @@ class CallSaving:
         A call that discards work needs approval if the snapshot failed. A call that discards only its agent's own
         saved work needs no approval and no warning for that.
         """
-        problem = self.snapshot.problem
+        problem = "" if self._discards_only_its_round() else self.snapshot.problem
         reasons = self.effects.discard_reasons  # the guard's objections that a snapshot resolves, or None
         is_at_stake = reasons is not None  # without a look at the disk, the rules decide
         can_inspect = self.is_local and self.snapshot.is_in_checkout
@@ -116,13 +120,21 @@ class CallSaving:
             cause = f"this cannot be undone, because {problem}, and"
             if decision.decision == "ask":
                 return replace(decision, reason=f"{cause} {decision.reason}")
-            reason = f"{cause} it can discard uncommitted work. Commit or stash that work first."
+            reason = f"{cause} it can discard uncommitted work."
+            if not self.worktree:  # both fail in a sandbox
+                reason += " Commit or stash that work first."
             return replace(decision, decision="ask", reason=reason, rule_id="not-undoable", severity="high")
         if problem or is_at_stake or not reasons or decision.modified is not None:
             return decision
         # Only the agent's own saved work is discarded, so drop these objections.
         decision = replace(decision, warnings=tuple(warning for warning in decision.warnings if warning not in reasons))
         return replace(ALLOW, warnings=decision.warnings) if decision.only_discards else decision
+
+    def _discards_only_its_round(self) -> bool:
+        """Return whether a worker's sandboxed agent discards only in its worktree, whose earlier work is committed."""
+        if not self.worktree or not self.request.worker_task:
+            return False
+        return all(PurePath(glob).is_relative_to(self.worktree) for glob, _ in self.effects.discarded)
 
     async def _is_work_at_stake(self) -> bool:
         """Return whether the call destroys uncommitted work that has no snapshot, or is not its agent's own."""
