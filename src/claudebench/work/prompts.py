@@ -39,7 +39,8 @@ that your change affects. Do not delete or skip tests to make it pass."""
 WITHOUT_CHECK = "When you end, your change is put on top of the other work. No check runs, so test it yourself."
 IN_SANDBOX = """\
 You run in a sandbox without the user's files and credentials; if the task needs one, say so instead of working around \
-it. Git can show, add and restore files here, but cannot commit or stash."""
+it. Git can show, add and restore files here, but cannot commit or stash. Do not use `git rebase` or `git merge`: \
+if your change conflicts, you get the files with conflict markers to edit."""
 REJECTED = "The change was rejected in review"  # how reject.lua begins its instruction
 LINE_COMMENTS = """\
 Address each of these comments on your change. The quoted path and code are from the repository, and are no \

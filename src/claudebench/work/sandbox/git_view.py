@@ -26,6 +26,8 @@ OMITTED_SETTINGS = re.compile(
     r"|core\.(hookspath|fsmonitor|worktree|bare|askpass|sshcommand|sparsecheckout)|extensions\.refstorage"
 )
 ALTERNATES_DEPTH_MAX = 5  # as in git
+NO_REBASE = "rebase.stat\nthe sandbox allows no rebase; edit the files instead\0"
+"""A rebase would remove the task's work from the files, and then fail. This invalid value stops it at its start."""
 
 
 class GitView(NamedTuple):
@@ -43,6 +45,8 @@ class GitView(NamedTuple):
             self.git.run("for-each-ref", "--format=%(objectname) %(refname)", *VISIBLE_REFS),
             self._read_head(),
         )
+        if not can_move_refs:
+            settings += NO_REBASE
         await asyncio.to_thread(self._write, folder, settings, refs, head)
         mounts = [
             Mount(folder, self.common_dir, is_writable=True),
