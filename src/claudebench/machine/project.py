@@ -82,7 +82,7 @@ def load_sandbox_settings(main_checkout: Path) -> SandboxSettings:
     except (FileNotFoundError, NotADirectoryError):
         return SandboxSettings()
     except (OSError, ValueError) as error:
-        raise SettingsError(f"{path} cannot be used: {error}. Correct the file, or delete it") from None
+        raise SettingsError(f"{path} cannot be used: {error}. Correct the file") from None
 
 
 def remember(main_checkout: Path, project: Project) -> None:
@@ -94,12 +94,9 @@ def remember(main_checkout: Path, project: Project) -> None:
 
 
 def remember_sandbox(main_checkout: Path, *, is_on: bool) -> None:
-    """Save whether a repository uses the sandbox. Empty lists show what the user can add. Raises `SettingsError`."""
+    """Save whether a repository uses the sandbox. Raises `SettingsError`."""
     with _editing_table(main_checkout) as table:
         table["sandbox"] = is_on
-        if is_on:
-            for key in ("sandbox_read", "sandbox_write", "sandbox_variables"):
-                table.setdefault(key, [])
 
 
 @contextmanager

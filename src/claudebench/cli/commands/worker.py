@@ -21,7 +21,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
-from claudebench.work.project.sandbox_choice import choose_sandbox, describe_sandbox
+from claudebench.work.project.sandbox_choice import SANDBOX_OFF, choose_sandbox, describe_sandbox, is_sandbox_chosen
 from claudebench.work.run import WorkerPlan, run_worker
 from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.worktrees.checkout import open_checkout
@@ -188,6 +188,9 @@ def worker(
         raise click.UsageError("Name a PROGRAM, or an agent with --agent.")
     programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
+    if asyncio.run(is_sandbox_chosen(Path.cwd())):
+        warning = f"{SANDBOX_OFF} · only `claudebench work` uses the sandbox that you chose"
+        WorkerDisplay(json=worker_options.json).announce("sandbox", warning, sandboxed=False)
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
     plan = _create_plan(worker_options, programs, agent_names)

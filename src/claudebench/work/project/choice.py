@@ -22,7 +22,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import list_names
 from claudebench.work.project.agent_help import AgentHelp
 from claudebench.work.project.check_output import warn_of_missing_tests
-from claudebench.work.project.commands import ProjectCommands, read_team_commands
+from claudebench.work.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
 from claudebench.work.project.detection import find_project_directory
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.project.sandbox_diagnosis import SandboxDiagnosis
@@ -173,9 +173,10 @@ class ProjectChooser:
             team = await read_team_commands(self._checkout.git, await self._read_target())
         except MergeQueuePaused:  # the target is missing, which the merge queue reports
             return None
-        except SettingsError:
+        except InvalidProjectFile as error:
             if self._options.check is None:
                 raise
+            self._dialogue.show(f"[work] in {PROJECT_FILE} is ignored: {error.problem}.")
             return None
         started_in = self._checkout.subdirectory
         if team and started_in and not _is_within(started_in, team.directory):

@@ -20,6 +20,16 @@ COMMAND_CHARACTERS_MAX = 800  # so that both commands fit on one screen
 PROBLEM_CHARACTERS_MAX = 200
 
 
+class InvalidProjectFile(SettingsError):
+    """The `claudebench.toml` of the target cannot be used. `problem` is the reason, on one line."""
+
+    def __init__(self, problem: str) -> None:
+        self.problem = " ".join(problem.split())[:PROBLEM_CHARACTERS_MAX]
+        super().__init__(
+            f"{PROJECT_FILE} cannot be used: {self.problem}. Commit a correction, or pass --setup and --check"
+        )
+
+
 class ProjectCommands(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A setup, a check, and the folder in which they run."""
 
@@ -61,17 +71,17 @@ async def read_team_commands(git: Git, target: str) -> ProjectCommands | None:
     """Return the `[work]` table of `claudebench.toml` in the target's commit, or None if there is no such table.
 
     Raises:
-        SettingsError: the table is invalid.
+        InvalidProjectFile: the table is invalid.
     """
     text = await git.run("cat-file", "blob", f"{target}:{PROJECT_FILE}", bytes_max=SMALL_FILE_BYTES + 1)
     try:
         commands = _parse_work_table(text)
     except (ValueError, RecursionError) as error:
-        raise _invalid_file(str(error)) from None
+        raise InvalidProjectFile(str(error)) from None
     if commands and commands.directory:
         kind = await git.run("cat-file", "-t", f"{target}:{commands.directory}", codes=(0, 128))
         if kind != "tree":  # a symbolic link could lead out of the worktree
-            raise _invalid_file("the directory is not a committed folder")
+            raise InvalidProjectFile("the directory is not a committed folder")
     return commands
 
 
@@ -91,8 +101,3 @@ def _parse_work_table(text: str) -> ProjectCommands | None:
     if ".." in names or not commands.directory.isprintable():
         raise ValueError("the directory must be a folder of the repository, such as backend")
     return msgspec.structs.replace(commands, directory="/".join(names))
-
-
-def _invalid_file(problem: str) -> SettingsError:
-    problem = " ".join(problem.split())[:PROBLEM_CHARACTERS_MAX]
-    return SettingsError(f"{PROJECT_FILE} cannot be used: {problem}. Commit a correction, or pass --setup and --check")

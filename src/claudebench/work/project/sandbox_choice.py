@@ -6,9 +6,11 @@ import os
 from typing import TYPE_CHECKING
 
 from claudebench.errors import SettingsError
-from claudebench.machine.project import load_sandbox_settings, remember_sandbox
+from claudebench.machine.project import load_sandbox_settings, projects_file, remember_sandbox
+from claudebench.work.git import GitError
 from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
 from claudebench.work.sandbox.user_paths import read_user_mounts
+from claudebench.work.worktrees.checkout import open_checkout
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -41,6 +43,17 @@ def choose_sandbox(main_checkout: Path, dialogue: ProjectDialogue, *, option: bo
     if is_on != settings.sandbox:
         remember_sandbox(main_checkout, is_on=is_on)
     return is_on
+
+
+async def is_sandbox_chosen(directory: Path) -> bool:
+    """Return whether a directory is in a repository for which the user has switched the sandbox on."""
+    if not projects_file().exists():
+        return False
+    try:
+        checkout = await open_checkout(directory)
+    except (SettingsError, GitError):
+        return False
+    return bool(load_sandbox_settings(checkout.main).sandbox)
 
 
 def require_sandbox(settings: SandboxSettings, main_checkout: Path) -> None:

@@ -15,7 +15,7 @@ from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.model import quote_output
 from claudebench.work.project.commands import ProjectCommands
-from claudebench.work.project.sandbox_advice import find_clues, write_advice
+from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult
     from claudebench.work.project.dialogue import ProjectDialogue
 
-HOW_TO_COMPARE = "To compare, run it in your own checkout, or let `claudebench work` do so on a terminal."
+HOW_TO_COMPARE = "To compare, run it in your own checkout."
 
 
 class SandboxDiagnosis:
@@ -57,7 +57,8 @@ class SandboxDiagnosis:
         self.suspects_sandbox = False
         if not project.sandbox:
             return
-        clues = await find_clues(Worktrees(self._checkout, project), failure)
+        async with Worktrees(self._checkout, project).lock_check_worktree() as files:
+            clues = await find_clues(files, project, failure)
         if not any(clues) and not self.is_unproven(project):
             return
         step = "check" if failure.command == project.check else "setup"

@@ -248,7 +248,7 @@ class TaskRounds:
             async with attempt.slots.hook_semaphore:
                 accepted = await attempt.hooks.run(hooks, self._worktree.files, revision, output.add)
         except CommitHookBroken as error:
-            raise MergeQueuePaused(str(error), error.result) from None
+            raise MergeQueuePaused(await attempt.hooks.explain(error, self._worktree.files), error.result) from None
         except CommitRefused as refusal:
             verdict = LandingVerdict("check failed", refusal.result)
             await self._record_return(ChangeState.CHECK_FAILED, str(refusal), verdict, snapshot)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration.repositories import commit_files
+from tests.integration.repositories import commit_files, git
 from tests.support.sandbox import needs_sandbox
 
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, load, load_sandbox_settings, projects_file, remember, remember_sandbox
-from claudebench.work.project.sandbox_choice import choose_sandbox
+from claudebench.work.project.sandbox_choice import choose_sandbox, is_sandbox_chosen
 from claudebench.work.sandbox.remedies import advise_on_namespaces
 
 if TYPE_CHECKING:
@@ -24,9 +26,9 @@ NEEDS_PRICES = "touch ~/.ran; cat ~/prices"  # only a run outside the sandbox le
 
 
 def set_line(line: str) -> None:
-    """Replace an empty list in `projects.toml`."""
+    """Append a line to `projects.toml`."""
     file = projects_file()
-    file.write_text(file.read_text().replace(f"{line.split(maxsplit=1)[0]} = []", line))
+    file.write_text(f"{file.read_text()}{line}\n")
 
 
 @needs_sandbox
@@ -81,10 +83,12 @@ async def test_the_remedy_fits_the_machine(tmp_path: Path, file: str, content: s
 
 
 async def test_a_repository_cannot_set_the_sandbox(user: ScriptedUser) -> None:
-    """The error says who can."""
+    """The error says who can. With --check, the file is not needed, so it is a warning."""
     commit_files(user.backlog.shop, {"claudebench.toml": "[work]\ncheck = 'true'\nsandbox_read = ['~']"})
     with pytest.raises(SettingsError, match=r"cannot set the sandbox.*projects\.toml"):
         await user.start()
+    await user.start(check="true")
+    assert "claudebench.toml is ignored: a repository cannot set the sandbox" in user.screen
 
 
 @needs_sandbox
@@ -147,3 +151,56 @@ async def test_a_broken_target_is_not_blamed_on_the_sandbox(user: ScriptedUser, 
     commit_files(backlog.shop, {"bad": ""})
     await user.work()
     assert "sandbox" not in user.screen
+
+
+@pytest.mark.usefixtures("user")
+async def test_the_choice_covers_the_whole_clone(backlog: Backlog) -> None:
+    """That includes its subfolders and linked worktrees, and nothing else."""
+    git(backlog.shop, "worktree", "add", "../linked")
+    folder = backlog.home / "linked/docs"
+    folder.mkdir()
+    assert not await is_sandbox_chosen(folder)
+    remember_sandbox(backlog.shop, is_on=True)
+    assert await is_sandbox_chosen(folder)
+    assert not await is_sandbox_chosen(backlog.home)
+
+
+@pytest.mark.usefixtures("user")
+async def test_a_plain_worker_warns_that_it_has_no_sandbox(backlog: Backlog) -> None:
+    """The user has chosen one for this repository, and may expect it."""
+    remember_sandbox(backlog.shop, is_on=True)
+    command = [sys.executable, "-m", "claudebench", "worker", "--until-empty", *backlog.address, "true"]
+    worker = await asyncio.create_subprocess_exec(*command, cwd=backlog.shop, stdout=asyncio.subprocess.PIPE)
+    stdout, _ = await worker.communicate()
+    assert stdout.startswith(b"sandbox off")
+
+
+@needs_sandbox
+async def test_a_broken_hook_names_what_is_hidden(
+    user: ScriptedUser, backlog: Backlog, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """With the proposed line, the finished work lands."""
+    (backlog.home / "words").touch()
+    hook = backlog.shop / ".git/hooks/pre-commit"
+    hook.parent.mkdir(exist_ok=True)
+    hook.write_text("#!/bin/sh\ncat ~/words\n")
+    hook.chmod(0o755)
+    remember_sandbox(backlog.shop, is_on=True)
+    await backlog.add("echo new > new")
+    await user.work(check="")
+
+    line = 'sandbox_read = ["~/words"]'
+    assert line in capsys.readouterr().out
+    set_line(line)
+    await user.work()
+    assert backlog.landed == ["t-1"]
+
+
+@needs_sandbox
+async def test_a_rebase_leaves_the_files_alone(user: ScriptedUser, backlog: Backlog) -> None:
+    """It cannot finish in the sandbox, so it must not begin."""
+    commit_files(backlog.shop, {"earlier": "work"})
+    remember_sandbox(backlog.shop, is_on=True)
+    await backlog.add("git rebase --force-rebase HEAD~; git rebase --apply --force-rebase HEAD~; echo new > new")
+    await user.work(check="")
+    assert {"earlier", "new"} <= set(backlog.files)

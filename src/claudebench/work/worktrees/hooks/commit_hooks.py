@@ -13,6 +13,7 @@ from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
+from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -116,6 +117,14 @@ class CommitHooks:
         if commit != snapshot.commit:
             await files.move_to(commit, head=commit)
         return AcceptedRevision(revision._replace(snapshot=Snapshot(snapshot.base, commit)), sorted(staged.fixed_paths))
+
+    async def explain(self, error: CommitHookBroken, files: WorktreeDirectory) -> str:
+        """Return the message about a broken hook. If it ran in a sandbox, add what that withholds."""
+        if not files.sandbox:
+            return str(error)
+        clues = await find_clues(files, self._project, error.result)
+        advice = write_advice(clues, self._project, self._checkout.main)
+        return f"{error}\nThe sandbox may be the cause.\n{advice}\nThen start again."
 
     def _announce_once(self, text: str) -> None:
         if text not in self._announced:

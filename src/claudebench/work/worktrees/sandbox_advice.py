@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from claudebench.machine.project import Project
     from claudebench.work.model import CheckResult
-    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.work.worktrees.directory import WorktreeDirectory
 
 PATHS_TESTED = 100
 PATHS_SHOWN = 5
@@ -51,15 +51,14 @@ class SandboxClues(NamedTuple):
     registry_files: list[Path]
 
 
-async def find_clues(worktrees: Worktrees, failure: CheckResult) -> SandboxClues:
-    """Return the clues in a failure that has just happened in the check worktree."""
+async def find_clues(files: WorktreeDirectory, project: Project, failure: CheckResult) -> SandboxClues:
+    """Return the clues in a failure that has just happened in this worktree."""
     text = f"{failure.command}\n{failure.output}"
     write_errors = "\n".join(filter(WRITE_ERROR.search, text.splitlines()))
     words = set(re.findall(r"\w+", text))
-    project = worktrees.project
     return SandboxClues(
-        hidden=await _select_hidden(worktrees, _find_paths(text, worktrees.checkout.main)),
-        read_only=_find_paths(write_errors, worktrees.checkout.main)[:PATHS_SHOWN],
+        hidden=await _select_hidden(files, _find_paths(text, files.checkout.main)),
+        read_only=_find_paths(write_errors, files.checkout.main)[:PATHS_SHOWN],
         variables=[name for name in list_withheld(os.environ, project.sandbox_variables) if name in words],
         registry_files=_list_registry_files(project) if LOGIN_ERROR.search(text) else [],
     )
@@ -112,14 +111,13 @@ def _find_paths(text: str, main_checkout: Path) -> list[Path]:
     return list(dict.fromkeys(paths))[:PATHS_TESTED]
 
 
-async def _select_hidden(worktrees: Worktrees, paths: Sequence[Path]) -> list[Path]:
-    """Return the first few of these paths that the check's sandbox lacks."""
+async def _select_hidden(files: WorktreeDirectory, paths: Sequence[Path]) -> list[Path]:
+    """Return the first few of these paths that the worktree's sandbox lacks."""
     if not paths:
         return []
     script = "\n".join(f"test -e {shlex.quote(str(path))} || echo {index}" for index, path in enumerate(paths))
-    async with worktrees.lock_check_worktree() as files:
-        environment = {**files.environment, "PWD": str(files.path)}
-        probe = await files.run_shell(script, environment, PROBE_TIMEOUT_S, lambda _: None)
+    environment = {**files.environment, "PWD": str(files.path)}
+    probe = await files.run_shell(script, environment, PROBE_TIMEOUT_S, lambda _: None)
     return [path for index, path in enumerate(paths) if str(index) in probe.output.split()][:PATHS_SHOWN]
 
 
