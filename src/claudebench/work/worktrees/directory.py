@@ -483,6 +483,8 @@ class WorktreeDirectory:
                 shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
                 copied.append(name)
         relocate([self.path / name for name in copied], self.checkout.top, self.path)
+        if self.sandbox:  # its programs decide where a relative link leads
+            copied = [name for name in copied if not _is_relative_link(self.path / name)]
         unshare(self.path, copied, self.checkout.top)  # before the setup can install through a link
 
     def stamp_files(self, names: list[str], excluded: set[str]) -> dict[str, str]:
@@ -526,6 +528,10 @@ def _repair_pointer(file: Path, line: str) -> None:
         return
     erase(file)
     file.write_bytes(content)
+
+
+def _is_relative_link(path: Path) -> bool:
+    return path.is_symlink() and not path.readlink().is_absolute()
 
 
 def _stamp(path: Path) -> str:

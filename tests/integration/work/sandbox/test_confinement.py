@@ -150,6 +150,17 @@ async def test_planted_links_lead_nowhere(shop: Path) -> None:
     assert [path.name for path in keys.iterdir()] == ["key"]
 
 
+async def test_an_included_link_fetches_no_other_folder(shop: Path) -> None:
+    """A program cannot redirect a link from `.worktreeinclude`, so that the worker copies another project's files."""
+    commit_files(shop, {".gitignore": "vendor\n", ".worktreeinclude": "vendor\n"})
+    (shop / "vendor").symlink_to("packages")
+    write_files(shop.parent, {"other/vendor/key": "canary"})
+    async with task(shop) as worktree:
+        await run(worktree, "rm vendor; ln -s ~/other/vendor packages")
+        await worktree.repeat_setup(await worktree.snapshot())
+        assert "canary" not in await run(worktree, "cat vendor/key")
+
+
 async def test_the_clean_up_follows_no_link(shop: Path) -> None:
     """A check that replaces a submodule's parent with a link cannot make the worker delete the user's files."""
     git(shop, "update-index", "--add", "--cacheinfo", f"160000,{git(shop, 'rev-parse', 'HEAD')},lib/.ssh")
