@@ -204,3 +204,14 @@ async def test_a_rebase_leaves_the_files_alone(user: ScriptedUser, backlog: Back
     await backlog.add("git rebase --force-rebase HEAD~; git rebase --apply --force-rebase HEAD~; echo new > new")
     await user.work(check="")
     assert {"earlier", "new"} <= set(backlog.files)
+
+
+@needs_sandbox
+async def test_a_conflict_is_resolved_inside(user: ScriptedUser, backlog: Backlog) -> None:
+    """The agent cannot merge there, so editing the marked file is enough."""
+    remember_sandbox(backlog.shop, is_on=True)
+    await backlog.add("if again; then keep_both_sides list; git add list; else echo mine > list; fi")
+    await user.work(check="")
+    commit_files(backlog.shop, {"list": "theirs\n"})
+    await user.work()
+    assert backlog.read("list") == "mine\ntheirs"
