@@ -98,7 +98,9 @@ async def stop_revision_at_budget(agent: str, user: User, api: ScriptedApi) -> N
     """Reject the landed change, whose worktree is gone, and let the agent use up a budget."""
     await user.claudebench("review", "reject", "t-1", "Add a test")
     await user.claudebench("budget", "set", "--day", str((len(api.requests) + 1) * TOKENS))
-    api.steps.extend([*(shell(agent, f"echo {number}") for number in range(6)), shell(agent, "touch over-budget")])
+    calls_max = 20 if agent == "copilot" else 6  # it writes about eight quick requests to its transcript at once
+    api.steps.extend(shell(agent, f"echo {number}") for number in range(calls_max))
+    api.steps.append(shell(agent, "touch over-budget"))
     async with user.start_preset(agent, api, *OPTIONS, model=MODELS.get(agent, "")) as worker:
         await read_until(worker, "claudebench budget raise day")
         await worker.process.communicate()

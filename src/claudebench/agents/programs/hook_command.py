@@ -23,6 +23,7 @@ from claudebench.agents.programs.light_http import (
     DEFAULT_URL,
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
+    SANDBOX_VARIABLE,
     post,
     post_event,
     session_headers,
@@ -64,12 +65,23 @@ def main(arguments: list[str]) -> int:
         return 0
 
     try:
+        if SANDBOX_VARIABLE in os.environ:
+            _count_last_requests(event, agent, url)
         try:
             return forward()
         except (OSError, ValueError) as error:
             return _handle_failure(agent, event, url, options.get("--data-dir", ""), retry=forward, error=error)
     except Exception as error:  # noqa: BLE001 - Gemini runs the call after every exit code but BLOCKED
         return _deny(agent, f"ClaudeBench cannot check this call ({error}); run: claudebench doctor")
+
+
+def _count_last_requests(event: bytes, agent: str, url: str) -> None:
+    """At a sandboxed session's end, arrange for a last reading of its transcript, which no server can read."""
+    from claudebench.agents.programs import remote_usage  # noqa: PLC0415 - takes 30 ms
+
+    fields = _decode_or_empty(event)
+    if fields.get("hook_event_name") == "SessionEnd":
+        remote_usage.repeat_after_exit(agent, url, fields, lambda: _send_event(event, agent, url, "", wait_s=0))
 
 
 def _send_event(event: bytes, agent: str, url: str, token_file: str, wait_s: int) -> bytes:

@@ -2,10 +2,11 @@
 
 import json
 import os
+import signal
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic
+from time import monotonic, sleep
 from typing import Any
 from zlib import crc32
 
@@ -17,6 +18,8 @@ VALUES_MAX = 10_000  # the server accepts no more values in an event
 FILES = 256  # sessions share the files, so that the cache is bounded
 POSITIONS_MAX = 200  # in a file
 FILE_BYTES_MAX = 1024 * 1024
+SANDBOXED_AGENT = Path("/proc/2")  # the first child of `work/sandbox/entry.py`
+EXIT_POLL_S = 0.05
 
 
 def send(
@@ -28,8 +31,7 @@ def send(
     """
     try:
         fields = json.loads(event)
-        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-        file = cache / "claudebench" / "usage" / str(crc32(fields["session_id"].encode()) % FILES)
+        file = _positions_file(fields)
         usage, positions = _read_new_usage(agent, url, fields, file)
     except Exception:  # noqa: BLE001 - counting must not deny a call
         return post(event)
@@ -47,6 +49,31 @@ def send(
             partial.write_text(json.dumps([*positions.items()]))
             partial.replace(file)
     return status, reply
+
+
+def repeat_after_exit(agent: str, url: str, event: dict[str, Any], send_again: Callable[[], object]) -> None:
+    """Leave a process that sends an event again if the transcript has new counts once the sandboxed agent has exited.
+
+    An agent can write its last requests after its last hook. The sandbox waits for this process before it ends.
+    """
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the sandbox sends it when the agent exits
+    if os.fork():
+        return
+    try:
+        os.setsid()
+        os.closerange(0, 3)  # the agent waits until its hook's output is closed
+        while SANDBOXED_AGENT.exists():  # some builds of Python have no `pidfd_open`
+            sleep(EXIT_POLL_S)
+        usage, _ = _read_new_usage(agent, url, event, _positions_file(event))
+        if usage:
+            send_again()
+    finally:
+        os._exit(0)
+
+
+def _positions_file(event: dict[str, Any]) -> Path:
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    return cache / "claudebench" / "usage" / str(crc32(event["session_id"].encode()) % FILES)
 
 
 def _read_new_usage(agent: str, url: str, event: dict[str, Any], file: Path) -> tuple[dict[str, Any], dict[str, Any]]:
