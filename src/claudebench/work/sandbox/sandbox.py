@@ -135,7 +135,7 @@ class Sandbox:
             try:
                 await asyncio.shield(sanitising)
             finally:
-                await sanitising  # a cancelled attempt goes on to commit the files
+                await sanitising  # the worker commits the files even after a cancellation
 
     def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
         """Return the user's variables and tools, and the paths in the user's settings."""
