@@ -1,4 +1,4 @@
-"""The server's internal timeouts, which tests replace."""
+"""Internal timeouts, which tests replace."""
 
 from __future__ import annotations
 
@@ -38,6 +38,8 @@ class Timeouts(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """Between the checks that stop the resilience strategy of a workspace without calls."""
     idle_pause_s: Seconds = 60.0
     """The longest pause of a background loop while the server is idle."""
+    forge_poll_s: Seconds = 60.0
+    """Between a worker's polls of its forge. The worker reads this from its own environment."""
 
 
 DEFAULT_TIMEOUTS = Timeouts()
