@@ -1,0 +1,1 @@
+"""Keeps the backlog in step with the issues on a forge."""
