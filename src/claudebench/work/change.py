@@ -125,6 +125,7 @@ class ChangeRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=T
     review_comments: Annotated[
         list[LineComment], Meta(description="The line comments on the revision that was last rejected. Lists omit them")
     ] = []
+    review_output: Annotated[str, Meta(description="The CI log of that revision, if it has failed. Lists omit it")] = ""
     updated_at: str = ""
 
     @property

@@ -1,0 +1,1 @@
+"""Opens a pull request for each top-level task, and looks after it."""
