@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import sys
 from compileall import compile_dir
 from pathlib import Path
@@ -47,6 +48,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(time_limit)
     _configure_hypothesis(is_soak=not config.option.markexpr.startswith("not soak"))
     _log_plain_tracebacks()
+    # A script's background job ignores SIGINT. Its children would inherit that, and no test could interrupt them.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     sys.dont_write_bytecode = False  # for the tests, which pytest compiles
     if hasattr(config, "workerinput"):
         # Tests suspend processes. If whatever started the run exits meanwhile, the kernel sends SIGHUP and SIGCONT to
