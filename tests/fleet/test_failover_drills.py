@@ -40,5 +40,6 @@ def test_a_drill_with_failovers_passes(
     code = drill.drill.main(arguments, standalone_mode=False)
 
     result = json.loads(capsys.readouterr().out)
-    assert (code, result["failures"], result["doneOnce"], result["faults"]) == (0, [], 30, len(faults))
+    assert not result["failures"], "\n".join(result["failures"])
+    assert (code, result["doneOnce"], result["faults"]) == (0, 30, len(faults))
     assert "No number is issued twice" in report.read_text()

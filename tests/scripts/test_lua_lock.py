@@ -159,6 +159,18 @@ async def test_a_leader_is_replaced_when_its_lease_ends(ledger: Ledger, decision
     assert [each.payload.get("previousEndMs") for each in elections] == [None, ledger.now_ms]
 
 
+async def test_the_terms_of_one_holder_do_not_overlap(locks: WorkspaceLocks) -> None:
+    """If a failover of the store gives a lock's holder a new term, its former lease ends at that moment."""
+    ledger = locks.ledger
+    await locks.acquire("a")
+    await ledger.connection.command("HSET", prefix(ledger.workspace) + KEYS["meta"].tail, "floor", 100, "lockTerm", 100)
+
+    assert await locks.acquire("a") == LockOwner("a", 101, LEASE)
+
+    events = (await ledger.read()).of_type("lock.acquired")
+    assert [each.payload.get("previousEndMs") for each in events] == [None, ledger.now_ms]
+
+
 async def test_the_terms_of_one_leader_do_not_overlap(ledger: Ledger) -> None:
     """If a restart of the store gives the leader a new term, its former lease ends at that moment."""
     election = StoreElection(ledger.connection, lambda: str(ledger.now_ms))

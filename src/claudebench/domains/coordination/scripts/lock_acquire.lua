@@ -36,6 +36,7 @@ redis.call('HSET', k_locks, name, actor .. ' ' .. lock.term .. ' ' .. lease_ms)
 redis.call('ZADD', k_lockage, now_ms + lease_ms, name)
 if is_mine then return {'', actor, lock.term, tonumber(lease_ms), is_repeatable = true} end
 local payload = {name = name, holder = actor, term = lock.term, leaseMs = tonumber(lease_ms)}
+if lock.holder == actor then lock.until_ms = math.min(lock.until_ms, now_ms) end -- its former term ends now
 if lock.holder ~= '' then
   payload.previousHolder = lock.holder
   payload.previousEndMs = lock.until_ms
