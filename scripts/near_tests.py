@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[1]
 TIME_S = 35.0  # no test starts later
 FILES_MAX = 25  # more would only take time to collect
 FILES_SHOWN = 8
-ON_REQUEST = ("browser", "clients", "fleet", "soak", "wheel")  # folders of tests that need `-m`
+ON_REQUEST = ("browser", "clients", "fleet", "forge", "soak", "wheel")  # folders of tests that need `-m`
 NO_SUBJECTS = {"src", "claudebench", "core", "domains", "scripts", "tests"}
 FOLDERS = {".lua": {"scripts", "model"}, ".md": {"docs"}}  # whose tests come first for a kind of file
 # Tests that read all files of a kind, and so name none of them.

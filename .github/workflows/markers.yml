@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        marker: [browser, clients, fleet, soak]
+        marker: [browser, clients, fleet, forge, soak]
     # As root on Debian, scripts/test installs what it needs. The tests mount file systems and create namespaces.
     container:
       image: node:22-bookworm # zizmor: ignore[unpinned-images] the job has no secret and publishes nothing
@@ -34,6 +34,10 @@ jobs:
         with:
           version: "0.13.15"
           enable-cache: false
+      - if: matrix.marker == 'forge' # Debian has no Gitea
+        uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with:
+          init-shell: none
       - name: Install the other versions of Python
         run: UV_PYTHON_BIN_DIR=/usr/local/bin uv python install 3.12 3.13 3.14
       - name: Test
