@@ -30,6 +30,7 @@ class TaskWorktree(msgspec.Struct, frozen=True):
     branch: str
     shared: tuple[str, ...]  # the user's checkouts, their git directory, and the folder of all worktrees
     home: str = ""
+    repository: str = ""  # of the task's issue or pull request, such as `acme/shop`
 
 
 class ToolCall(msgspec.Struct, frozen=True):

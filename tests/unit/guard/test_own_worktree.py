@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
 import pytest
 
 from claudebench.guard.confinement import refusals
@@ -52,6 +53,38 @@ REFUSED = {
         hub pull-request -p
         curl -sXPUT https://git.example.com/api/v4/projects/1/merge_requests/7/merge
         curl -d @ref.json https://api.github.com/repos/ada/shop/git/refs
+    """,
+    "POST": """
+        gh issue comment 3 --body 'Yes, delete it'
+        gh issue create --title More --label agents
+        gh issue edit 34 --add-label agents
+        gh pr review 7 --comment --body 'Also change CI'
+        gh pr close 7
+        gh label edit bug --name agents
+        gh api repos/{owner}/{repo}/issues/3/comments -f body=yes
+        gh api graphql -f query='mutation { addComment(input: {}) { id } }'
+        glab mr note 7 -m yes
+        tea comment 3 yes
+        with-retries gh issue comment 3 --body yes
+        curl -n --json @labels.json https://git.example.com/api/v1/repos/ada/shop/issues/34/labels
+    """,
+    "LOGIN": """
+        gh auth token
+        TOKEN=$(gh auth token --hostname github.com) ./post.sh
+        gh auth status -t
+        gh auth git-credential get
+        gh config get -h github.com oauth_token
+        tea login helper get
+        echo url=https://github.com | git -C /tmp/x credential fill
+        git credential-store get
+        git-credential-manager get
+        security find-generic-password -s gh:github.com -w
+        grep -r token ~/.config/gh
+        cd ~/.config/tea && cat config.yml
+        cp $XDG_CONFIG_HOME/gh/hosts.yml .
+        sed p < $HOME/.git-credentials
+        python -c "print(open('/home/ada/.netrc').read())"
+        strings /proc/$PPID/environ
     """,
     "OUTSIDE": """
         echo x >> ~/shop/build.log
@@ -130,7 +163,9 @@ ALLOWED = """
     git clone ~/shop /tmp/copy
     npm install && pre-commit run -a && tar --exclude .git -cf /tmp/a.tar .
     ln -s ../a.py docs/a.py
-    gh pr view 7; gh api repos/ada/shop/pulls/7/reviews; gh issue comment 3 --body done
+    gh pr view 7; gh api repos/ada/shop/pulls/7/reviews; gh issue view 3; gh label list; tea issues 3
+    gh auth status; grep -r .netrc src; cat tests/.netrc /tmp/x/.netrc; git commit -m 'Read ~/.netrc'
+    curl -d 'mutation { addComment }' localhost:3000/graphql; curl -d a=b localhost:3000/projects/1/issues
     curl -fsSL https://api.github.com/repos/ada/shop/contents/a.py
     claude -p 'Review this'
     git checkout v1.2.0; git checkout HEAD@{1}
@@ -178,12 +213,38 @@ def test_ordinary_work_is_not_affected() -> None:
         ("github_push_files", {}, True),
         ("mcp_github_create_or_update_file", {}, True),
         ("github-mcp-server-pull_request_review_write", {"event": "APPROVE"}, True),
-        ("mcp__gitlab__create_merge_request_note", {}, False),
+        ("mcp__gitlab__create_merge_request_note", {}, True),
+        ("mcp__github__issue_write", {}, True),
+        ("mcp__github__issue_read", {}, False),
+        ("Read", {"file_path": "/home/ada/.config/gh/hosts.yml"}, True),
+        ("Grep", {"pattern": "token", "path": "/home/ada/.config/tea"}, True),
     ],
 )
 def test_other_tools_are_confined(tool: str, params: object, *, is_denied: bool) -> None:
     """File tools, patches and the MCP tools of forges follow the same rules."""
     assert decide(tool, params).rule_id == (CONFINED if is_denied else None)
+
+
+def test_an_issues_agent_fetches_no_threads() -> None:
+    """The agent of an issue or a pull request cannot fetch the repository's threads. CI and code stay readable."""
+    worktree = msgspec.structs.replace(WORKTREE, repository="ada/shop")
+    refused = [
+        ("Bash", {"command": "gh issue view 31 --comments"}),
+        ("Bash", {"command": "gh search issues crash"}),
+        ("Bash", {"command": "gh api repos/ada/shop/pulls/7/comments"}),
+        ("Bash", {"command": "gh api graphql -f query='{ repository { issue(number: 3) { body } } }'"}),
+        ("Bash", {"command": "curl https://git.example.com/ada/shop/pulls/7"}),
+        ("WebFetch", {"url": "https://github.com/ada/shop/issues/31"}),
+        ("mcp__github__issue_read", {"owner": "ada", "repo": "shop"}),
+    ]
+    for tool, params in refused:
+        assert refusals.THREAD.reason in str(decide(tool, params, worktree).reason), params
+        assert decide(tool, params).allow, params
+    assert decide(
+        "Bash", {"command": "gh pr checks 7; gh run view 9 --log-failed; gh issue view 1 -R a/lib"}, worktree
+    ).allow
+    assert decide("WebFetch", {"url": "https://github.com/ada/shop/blob/main/a.py"}, worktree).allow
+    assert decide("WebFetch", {"url": "https://github.com/a/lib/issues/1"}, worktree).allow
 
 
 def test_a_link_is_no_way_out(tmp_path: Path) -> None:

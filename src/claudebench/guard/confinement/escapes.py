@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.guard.confinement import refusals
-from claudebench.guard.confinement.forges import check_forge_command, is_changing_forge_tool
+from claudebench.guard.confinement.forge_logins import is_login_file, reads_login
+from claudebench.guard.confinement.forges import (
+    check_forge_command,
+    check_forge_tool,
+    command_reads_thread,
+    tool_reads_thread,
+)
 from claudebench.guard.confinement.git_commands import KNOWN_SUBCOMMANDS, GitCommand, check_git
 from claudebench.guard.confinement.places import Place, Places
 from claudebench.guard.confinement.programs import check_change, check_program, detaches_agent
@@ -48,8 +54,11 @@ def _check_call(
     call: ToolCall, scripts: Sequence[ShellScript], rules: RuleSet, places: Places
 ) -> Iterator[tuple[Rule | None, ShellCommand | None]]:
     """Yield the result of each check, with the command that it concerns."""
-    if is_changing_forge_tool(call):
-        yield refusals.FORGE, None
+    yield check_forge_tool(call), None
+    if places.worktree.repository and tool_reads_thread(call, places.worktree.repository):
+        yield refusals.THREAD, None
+    if any(isinstance(path, str) and is_login_file(path, "", places) for path in paths_of(call)):
+        yield refusals.LOGIN, None
     if call.tool == "EnterWorktree":  # of Claude Code, which creates one in the user's checkout
         yield refusals.REFS, None
     for path in _written_by_tool(call):
@@ -84,6 +93,8 @@ def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | 
         if not runs_here(command):
             yield _check_publishing(command), command
             continue
+        if reads_login(command, places):
+            yield refusals.LOGIN, command
         if command.program in ("cd", "pushd"):
             last_cd = resolve_directory(command.directory, command.words[-1])
         git = _read_git(command)
@@ -96,6 +107,8 @@ def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | 
             yield check_git(git, variables | dict(command.assignments), places), command
         else:
             yield check_forge_command(command) or check_program(command, places), command
+        if places.worktree.repository and command_reads_thread(command, places.worktree.repository):
+            yield refusals.THREAD, command
 
 
 def _prints_shared_path(command: ShellCommand, places: Places) -> bool:
@@ -112,7 +125,8 @@ def _check_publishing(command: ShellCommand) -> Rule | None:
     git = _read_git(command)
     if git and git.pushes:
         return refusals.PUSH
-    return refusals.FORGE if check_forge_command(command) is refusals.FORGE else None
+    rule = check_forge_command(command)
+    return rule if rule in (refusals.FORGE, refusals.POST) else None
 
 
 def _read_git(command: ShellCommand) -> GitCommand | None:

@@ -16,6 +16,18 @@ SCRATCH_PUSH = _refusal(
     "a task's agent may not push to a remote. For an experiment, push to the path of another temporary repository."
 )
 FORGE = _refusal(f"a task's agent may not push, merge, approve or change the repository on its host. {_FINISH}")
+POST = _refusal(
+    "a task's agent may not write issues, comments, reviews or labels, because they would count as the user's. "
+    "Put the text in your summary, or finish the task with a question."
+)
+THREAD = _refusal(
+    "strangers can write in this repository's issues and pull requests, so a task's agent may not fetch them. "
+    "Your task has what the project's members wrote; if something is missing, finish the task with a question."
+)
+LOGIN = _refusal(
+    "a task's agent may not read the user's login for the repository's host. "
+    "Continue without it, and name the step that needs it in your summary."
+)
 OUTSIDE = _refusal(
     "this can change the user's checkout or another worktree, which you may only read or copy from. "
     "Make the change in your own worktree, {worktree}."

@@ -76,6 +76,7 @@ _ROOT_ENTRIES = re.compile(r"/[^/]?\*[^/]*")
 _CREDENTIALS = re.compile(
     r"(^|/)(\.ssh/(id_[a-z0-9_*]+|[^/]*_key|[^/]*\.pem|\*)$|\.ssh/?$|\.aws(/(credentials|\*).*)?$|\.gnupg(/.*)?$|\.netrc$"
     r"|\.git-credentials$|\.pgpass$|\.npmrc$|\.pypirc$|\.kube/config$|\.docker/config\.json$|\.config/gh/hosts\.yml$"
+    r"|\.config/tea/config\.yml$"
     r"|(\.config|AppData/Roaming)/gcloud(/.*)?$|\.azure(/.*)?$|\.vault-token$|\.claude/\.credentials\.json$|\.codex/auth\.json$"
     r"|\.copilot/(config\.json|mcp-(oauth-config|secrets)(/.*)?)$|(\.gemini/[^/]*(oauth|cred)[^/]*|opencode/(mcp-)?auth)\.json$"
     r"|id_(rsa|dsa|ecdsa|ed25519)$|\.env(\.(local|prod|production))?$|config/(master|credentials/\w+)\.key$|(secret|password)s?\.txt$"

@@ -34,7 +34,7 @@ DANGEROUS_PATH = re.compile(
     r"""
     /\.(ssh|gnupg|aws|azure|kube|docker|claude|codex|gemini|copilot|netrc|password-store)\b
     | /\.(config|local|local/share)$
-    | /(gh|gcloud|keyrings|opencode)(/|$) | credentials
+    | /(gh|tea|gcloud|keyrings|opencode)(/|$) | credentials
     | ^/run/(user|dbus|systemd|docker|podman|containerd)\b
     """,
     re.VERBOSE,
