@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.machine.forge_tokens import read_tokens
+
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Collection, Mapping
     from pathlib import Path
@@ -24,6 +26,8 @@ SETTINGS = (
     "-c", "core.useReplaceRefs=false", "-c", "core.logAllRefUpdates=true",
 )  # fmt: skip
 """With these, git runs no hook, enters no submodule, ignores `git replace`, and logs the former tips of branches."""
+REMOTE_COMMANDS = frozenset({"fetch", "push", "ls-remote", "lfs"})
+"""These receive a withheld forge token, because a credential helper such as `gh auth git-credential` can need it."""
 SEARCH_PATHS = frozenset({"PATH", "LD_LIBRARY_PATH", "PYTHONPATH"})
 OWN_IDENTITY = {
     "GIT_AUTHOR_NAME": "ClaudeBench",
@@ -116,12 +120,13 @@ class Git:
         command = ["git", "-C", str(self.directory), *SETTINGS, *self.options, *arguments]
         if bytes_max:
             command = ["/bin/sh", "-c", f'"$@" | head -c {bytes_max}', "sh", *command]
+        tokens = read_tokens() if arguments[0] in REMOTE_COMMANDS else {}
         return await asyncio.create_subprocess_exec(
             *command,
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
-            env={**environment(), **absolute_search_paths(), **(env or {})},
+            env={**environment(), **absolute_search_paths(), **tokens, **(env or {})},
             pass_fds=self.locks,
             start_new_session=True,
         )

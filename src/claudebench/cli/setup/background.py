@@ -25,6 +25,7 @@ from claudebench.client.address import find_own_server
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
 from claudebench.machine.build import RESTART, read_last_build, running_build
+from claudebench.machine.forge_tokens import environment_without_tokens
 from claudebench.machine.membership import find_membership
 from claudebench.settings import FIELDS, PREFIX, absolute, load, sources
 
@@ -110,7 +111,7 @@ def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> St
             return Started(url, is_new=False)
     else:
         settings = _merge_start_settings(data_dir, options or {})
-        environment = {**os.environ, **settings["variables"]}
+        environment = {**environment_without_tokens(), **settings["variables"]}
         launch_options = dict(settings["options"])
         wants_any_port = launch_options.get("port", environment.get("CLAUDEBENCH_PORT")) == "0"
         if remembered and wants_any_port:  # keep the previous port, which is in the agents' settings

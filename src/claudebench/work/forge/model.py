@@ -75,7 +75,7 @@ class ForgeAuthor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForgeIssue:
-    """An issue. If an outsider or a bot has edited a writer's issue, `author` is that editor."""
+    """An issue. If an outsider or a bot has renamed a writer's issue, `author` is that account."""
 
     number: int
     url: str
@@ -158,7 +158,7 @@ class ForgePullRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CiJob:
-    """The newest run of a CI job. A rerun has a new `id`. `log_id` is 0 if the forge has no log."""
+    """The newest run of a CI job. A rerun has a new `id`. `log_id` is for `read_log_tail`."""
 
     id: str
     name: str
@@ -223,7 +223,7 @@ class Forge(Protocol):
     async def edit_comment(self, thread: ForgeThread, comment_id: int, body: str) -> ForgeComment:
         """Replace a comment's text."""
 
-    async def find_pull_request(self, branch: str) -> ForgePullRequest | None:
+    async def find_pull_request(self, branch: str, target: str) -> ForgePullRequest | None:
         """Return the first pull request that a writer opened from this repository's branch, in any state."""
 
     async def get_pull_request(self, number: int) -> ForgePullRequest:
