@@ -120,3 +120,22 @@ local function emit_change(c, verb, revision, is_unaccepted)
     revision = revision, reason = c.reason, unaccepted = is_unaccepted or nil})
   return emit('change.' .. verb, c.n and c.task_id or c.id, payload)
 end
+
+-- Records that no further revision of a change will come. This withdraws its rejection.
+local function keep_as_it_is(c)
+  local state = 'set_aside'
+  if c.landed_revision == 0 then -- its task has only planned parts
+    state = 'working'
+  elseif is_in_series(c) then
+    state = 'landed'
+  elseif c.dropped_revision >= c.landed_revision then
+    state = 'dropped'
+  elseif c.merged_revision >= c.landed_revision then
+    state = 'merged'
+  end
+  c.rejected_revision = math.min(c.rejected_revision, math.max(c.landed_revision - 1, 0))
+  local is_new_state = state ~= c.state
+  if is_new_state then enter_state(c, state) end
+  store_change(c)
+  if is_new_state then emit_change(c, state, c.landed_revision) end
+end

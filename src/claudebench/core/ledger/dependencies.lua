@@ -7,10 +7,19 @@
 local SETTLED_MAX = 100
 
 -- Returns the status of task n, or 'gone' if it does not exist. A completed task stays 'completed' after its deletion.
-local function fate(n)
+-- Until its pull request is merged it is 'unmerged', except for a `dependent` (optional) in the same pull request.
+local function dependency_status(n, dependent)
   local dependency = load_task(n)
-  if redis.call('GETBIT', k_done, n) == 1 then return 'completed' end
-  return dependency and dependency.status or 'gone'
+  if redis.call('GETBIT', k_done, n) == 0 then return dependency and dependency.status or 'gone' end
+  local pull_root = dependency and dependency.options.pull_root
+  if not pull_root or (dependent and root_of(dependent).n == pull_root) then return 'completed' end
+  return 'unmerged'
+end
+
+-- Like dependency_status, but regardless of pull requests.
+local function fate(n)
+  local status = dependency_status(n)
+  return status == 'unmerged' and 'completed' or status
 end
 
 -- Adjusts the counters of task t after its dependency n has changed, and queues t if it is ready now.
@@ -43,9 +52,20 @@ local function move_dependents(n, from, to, waiting_delta, blocked_delta)
   return #dependents == SETTLED_MAX
 end
 
+-- Frees the dependents of the unmerged task n that land on the same branch.
+local function free_same_pull_request(n)
+  for _, number in ipairs(redis.call('SMEMBERS', k_waits(n))) do
+    local t = load_task(number)
+    if t and dependency_status(n, t) == 'completed' then
+      redis.call('SREM', k_waits(n), number)
+      update_dependent(t, n, -1, 0)
+    end
+  end
+end
+
 -- Updates a batch of the tasks that depend on task n after its status has changed. The sweep updates the rest.
 local function settle(n)
-  local status = fate(n)
+  local status = dependency_status(n)
   local has_more
   if status == 'completed' then
     has_more = move_dependents(n, k_waits(n), nil, -1, 0)
@@ -55,6 +75,7 @@ local function settle(n)
   else
     has_more = move_dependents(n, k_stuck(n), k_waits(n), 0, -1)
   end
+  if status == 'unmerged' then free_same_pull_request(n) end
   redis.call(has_more and 'SADD' or 'SREM', k_freeing, n)
 end
 
@@ -65,7 +86,7 @@ local NUMBER_MAX = 4294967295
 local function open_dependencies(text)
   local dependencies = {}
   for n in string.gmatch(text, '%d+') do
-    local status = tonumber(n) <= NUMBER_MAX and fate(n) or 'gone'
+    local status = tonumber(n) <= NUMBER_MAX and dependency_status(n) or 'gone'
     if status == 'gone' then
       return refuse(NOT_FOUND, 'the dependency t-' .. n .. ' does not exist', 'id', 't-' .. n)
     end

@@ -30,7 +30,7 @@ local function renew_dependencies(t)
   local has_change = change_of(t) ~= nil
   local dropped = {}
   for _, n in ipairs(dependencies_of(t)) do
-    local status = fate(n)
+    local status = dependency_status(n, t)
     local dependency = load_task(n)
     local c = dependency and change_of(dependency)
     local is_dropped = status == 'cancelled' and c and c.state == 'dropped'

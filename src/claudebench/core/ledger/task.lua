@@ -115,6 +115,20 @@ local function store_task(t, ...)
   return row
 end
 
+-- Saves only a task's options. Its time of update stays, so the task still matches its latest event.
+local OPTIONS_POSITION = 21
+local function store_options(t)
+  local row = cmsgpack.unpack(redis.call('HGET', k_task(t.n), 'row'))
+  row[OPTIONS_POSITION] = next(t.options) and t.options or nil
+  redis.call('HSET', k_task(t.n), 'row', cmsgpack.pack(row))
+end
+
+-- Returns the top-level task of a part, or else the task itself. Only parts have a `depth`.
+local function root_of(t)
+  local parent = t.options.depth and load_task(t.options.parent)
+  return parent and root_of(parent) or t
+end
+
 local function stored(n)
   return redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata')
 end

@@ -237,7 +237,7 @@ KEYS: dict[str, Key] = {
             "changedetails",
             "change_details:{id}",
             "hash",
-            "One change's `details` (JSON), `diff` and line `comments`, and up to three earlier revisions. "
+            "One change's `details` (JSON), `diff`, line `comments` and CI `output`, and up to three earlier revisions. "
             "The last 200 closed changes keep their details and diff for up to 7 days.",
         ),
         Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),
@@ -250,8 +250,12 @@ KEYS: dict[str, Key] = {
             "changes_meta",
             "hash",
             "Merge queue counters. `seq`, `term`: the last change number and rebuild term. `checks`, `checkMs`, "
-            "`waits`, `waitMs`: counts and total durations. `batch`: a hash of the last shared check.",
+            "`waits`, `waitMs`: counts and total durations. `batch`: a hash of the last shared check. "
+            "`pulls`: the number of pull request records ever created.",
         ),
+        Key("pullrequests", "pull_requests", "hash", "The pull requests: series -> record (MessagePack)."),
+        Key("activepulls", "active_pull_requests", "zset", "Unopened and open pull requests, in order. At most 900."),
+        Key("endedpulls", "ended_pull_requests", "list", "The last 10,000 merged or closed pull requests."),
         Key("series", "series", "hash", "The merge queue's series: name -> record (MessagePack). At most 1,000."),
         Key("runnotices", "run_notices", "hash", "The notice about each user's last run: user -> MessagePack."),
         Key("seriesage", "series_age", "zset", "When each series was last written."),

@@ -160,8 +160,8 @@ class ChangeStore:
             details=_pack_details(request.details),
             findings=request.findings,
         )
-        position, record, details, comments = await self.connection.change(UPDATE, origin, _pack(update))
-        return Change(position.decode(), _read_record(record, details, comments))
+        position, *stored = await self.connection.change(UPDATE, origin, _pack(update))
+        return Change(position.decode(), _read_record(*stored))
 
     async def begin_rebuild(self, origin: Origin, series: str) -> Change[SeriesRecord]:
         position, record = await self.connection.change(BEGIN_REBUILD, origin, series)
@@ -181,7 +181,7 @@ class ChangeStore:
 
     async def reject(self, origin: Origin, request: model.ChangeRejectRequest, by: str) -> Change[ChangeRecord]:
         decision = _pack_decision(request, by)
-        decision.comments = [_mask_comment(comment) for comment in request.comments]
+        decision.comments = [mask_comment(comment) for comment in request.comments]
         if not decision.reason.strip():
             decision.reason = ONLY_LINE_COMMENTS
         position, record, comments = await self.connection.change(REJECT, origin, _pack(decision))
@@ -259,7 +259,8 @@ def _pack_decision(request: model.ChangeRejectRequest | model.ChangeDropRequest,
     return PackedDecision(request.id, reason, by, request.series, landed, request.digest)
 
 
-def _mask_comment(comment: LineComment) -> LineComment:
+def mask_comment(comment: LineComment) -> LineComment:
+    """Return a line comment without secrets, and within its limits."""
     code = masked(comment.code[:MESSAGE_MAX])[:LINE_COMMENT_CODE_MAX]  # a secret that is cut first is not recognised
     return replace(comment, code=code, text=masked(comment.text)[:LINE_COMMENT_TEXT_MAX])
 
@@ -270,7 +271,7 @@ def _read_series(packed: bytes) -> SeriesRecord:
 
 
 def _read_record(
-    packed: bytes, details: bytes | None = None, comments: bytes | None = None, diff: bytes | None = None
+    packed: bytes, details: bytes | None = None, comments: bytes | None = None, output: bytes | None = None, diff: bytes | None = None
 ) -> ChangeRecord:
     """Decode a stored change, without the fields that only scripts use (see core/ledger/changes.lua)."""
     stored = msgspec.msgpack.decode(packed)
@@ -281,6 +282,8 @@ def _read_record(
     record.updated_at = iso(stored["updated_ms"])
     if comments:
         record.review_comments = msgspec.msgpack.decode(comments, type=list[LineComment])
+    if output:
+        record.review_output = output.decode()
     if details:
         record.details = msgspec.json.decode(details, type=CodeChange)
         record.details.diff = diff.decode() if diff else ""

@@ -53,6 +53,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     precedes_parts: bool = False  # its parts wait for it, see `core/ledger/split_tasks.lua`
     is_asking: bool = False  # the task waits for an answer, and its `result` is the question
     had_worktree: bool = False  # it may have work for the merge queue, see `core/ledger/unlanded_work.lua`
+    pull_root: int = 0  # the top-level task of its unmerged pull request, see `core/ledger/pull_requests.lua`
 
 
 NO_OPTIONS = OptionalTaskState()

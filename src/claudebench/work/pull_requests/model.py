@@ -17,7 +17,7 @@ from claudebench.work.change import CommitId, LineComment
 PULL_SERIES_PREFIX = "shared/pull/"
 PULL_BRANCH_PREFIX = "claudebench/pull/"
 AUTOMATIC_ROUNDS_MAX = 3  # as in core/ledger/pull_requests.lua
-FEEDBACK_KEYS_MAX = 1_000  # of one pull request
+FEEDBACK_KEYS_MAX = 1_000  # of one delivery
 FEEDBACK_BYTES_MAX = 20_000  # of the reason, and also of the output
 
 RecordedCiState = Literal["none", "pending", "passed", "failed", "needs_person"]
@@ -91,3 +91,11 @@ def is_pull_series(series: str) -> bool:
 def branch_of(series: str) -> str:
     """Return a pull request's branch: `claudebench/pull/t-4-9f2c41` for the series `shared/pull/t-4-9f2c41`."""
     return PULL_BRANCH_PREFIX + series.removeprefix(PULL_SERIES_PREFIX)
+
+
+def read_stored_pull_request(packed: bytes) -> PullRequestRecord:
+    """Decode a stored record, without the fields that only scripts use (see core/ledger/pull_requests.lua)."""
+    stored = msgspec.msgpack.decode(packed)
+    stored["branch"] = branch_of(stored["series"])
+    stored["state"] = PullRequestState(stored["state"])
+    return PullRequestRecord(**{name: stored[name] for name in PullRequestRecord.__struct_fields__ if name in stored})

@@ -8,7 +8,7 @@ local c, refusal = load_decided({id = id, digest = digest})
 if not c then return refusal end
 local approver = approved == '1' and person(calling_member()) or nil
 if c.approved_by == approver then return {last_position(), cmsgpack.pack(c)} end
-refusal = refuse_unmergeable(c, digest)
+refusal = refuse_pull_change(c) or refuse_unmergeable(c, digest)
 if refusal then return refusal end
 
 if approver then c.approved_by = approver else withdraw_approval(c) end

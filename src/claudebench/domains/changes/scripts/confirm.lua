@@ -1,7 +1,7 @@
 -- confirm: finds the revisions that must not be published, just before a rebuild moves a branch.
 --
 -- flags  allow-oom
--- uses  presence sweep persons runs changes series event instructions
+-- uses  presence sweep persons runs changes series event instructions pull_requests
 -- ARGV  given_ms actor meta series_name term base revisions clone
 -- `revisions` is a list of `ChangeRevision` (MessagePack). Returns {position, ids of the refused changes}.
 local BASES_MAX = 20
@@ -43,9 +43,10 @@ local refusal = refuse_series(s) or refuse_term(s, term)
 if refusal then return refusal end
 
 local candidates = cmsgpack.unpack(revisions)
+local has_ended = is_ended_series(series_name)
 local refused = {}
 for _, candidate in ipairs(candidates) do
-  if not is_accepted(candidate) then refused[#refused + 1] = candidate.id end
+  if has_ended or not is_accepted(candidate) then refused[#refused + 1] = candidate.id end
 end
 if #refused == 0 then
   for _, candidate in ipairs(candidates) do

@@ -1,7 +1,7 @@
 -- drop: records that a change must never be merged, and cancels its task. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep task changes change_records dropped_tasks series decisions refuse event
+-- uses  presence sweep task changes change_records dropped_tasks series decisions refuse event pull_requests
 -- ARGV  given_ms actor meta packed_decision
 -- Returns {position, record}.
 local PENDING_DROPS_MAX = 1000 -- as many as a series has commits
@@ -30,13 +30,9 @@ if is_closed_change(c) and is_task_ended then return {last_position(), cmsgpack.
 -- In these states the target has the work, so a completed task stays completed.
 local only_closes = c.state == 'probably_merged' or c.is_unaccepted
 -- A caller with a digest has seen only the record. Git may show that the user has merged the change by hand.
-local is_pending = decision.digest and is_in_series(c) and add_pending_drop(c)
+local is_pending = decision.digest and is_in_series(c) and not is_pull_series(c.series) and add_pending_drop(c)
 local keeps_task = not t or (only_closes and is_task_ended) or (is_pending and t.status == 'completed')
 if not keeps_task then drop_task(t) end
-c.removed_revision = c.revision
-c.dropped_revision = c.revision
-c.rejections = c.rejections + 1
-c.repairs = 0
-enter_state(c, 'dropped', decision.reason)
-save_change(c)
-return {emit_change(c, 'dropped', c.revision), cmsgpack.pack(c)}
+drop_change(c, decision.reason)
+if t then delete_pull_if_empty(t) end
+return {last_position(), cmsgpack.pack(c)}

@@ -3,7 +3,7 @@
 -- uses  change_records refuse
 -- KEYS  changedetails
 -- ARGV  given_ms id with_diff revision
--- `revision` is 0 for the latest details. Returns {record, details, comments, diff}.
+-- `revision` is 0 for the latest details. Returns {record, details, comments, CI log, diff}.
 local c = find_change(id)
 if not c then return refuse_unknown(id) end
 c.state = current_state(c)
@@ -15,9 +15,9 @@ elseif revision ~= '0' then
   suffix = ':' .. revision
   c.digest = redis.call('HGET', key, 'digest' .. suffix)
 end
-local details, comments = unpack(redis.call('HMGET', key, 'details' .. suffix, 'comments'))
+local details, comments, output = unpack(redis.call('HMGET', key, 'details' .. suffix, 'comments', 'output'))
 if revision ~= '0' and not details then
   return refuse(NOT_FOUND, 'revision ' .. revision .. ' of ' .. id .. ' has not landed, or is no longer kept')
 end
 local diff = with_diff == '1' and redis.call('HGET', key, 'diff' .. suffix)
-return {cmsgpack.pack(c), details, comments, diff}
+return {cmsgpack.pack(c), details, comments, output, diff}

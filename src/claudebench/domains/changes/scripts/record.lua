@@ -37,7 +37,7 @@ if refusal then return refusal end
 local ignored = {}
 for _, outcome in ipairs(outcomes) do
   local c = change_for(outcome, s.name)
-  if may_record(c) then
+  if may_record(c) and not is_from_other_branch(c, outcome, s.name) then
     local verb = apply_outcome(c, outcome, s.name)
     save_outcome(c, outcome, verb)
   else

@@ -25,7 +25,7 @@ local is_listed = {}
 for _, reviewed in ipairs(cmsgpack.unpack(packed_changes)) do
   local c = find_change(reviewed.id)
   if not c then return refuse_unknown(reviewed.id) end
-  local refusal = refuse_requester(c) or refuse_stale(c, reviewed.digest)
+  local refusal = refuse_requester(c) or refuse_pull_change(c) or refuse_stale(c, reviewed.digest)
   if refusal then return refusal end
   local is_repeated = is_listed[c.id] or c.merge_requested_by or c.state == 'merged' or c.is_unpushed
   if not is_repeated then

@@ -27,7 +27,7 @@ local function reject_landed(c)
   c.rejections = c.rejections + 1
   enter_state(c, 'rejected', 'taken over')
   store_change(c)
-  redis.call('HDEL', k_changedetails(c.id), 'comments') -- the landed revision has answered them
+  redis.call('HDEL', k_changedetails(c.id), 'comments', 'output') -- the landed revision has answered them
   emit_change(c, 'rejected', c.revision)
 end
 

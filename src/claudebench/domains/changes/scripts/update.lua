@@ -1,25 +1,11 @@
 -- update: records the progress of a change for its task's holder. A repeated call appends no event.
 --
 -- flags  allow-oom
--- uses  presence sweep task dependencies persons changes change_records series refuse event
+-- uses  presence sweep task dependencies persons changes change_records series refuse event change_tasks pull_requests
 -- KEYS  changedetails task dependents
 -- ARGV  given_ms actor meta packed_update
--- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details, line comments}.
+-- `packed_update` is a `PackedUpdate` (MessagePack). Returns {position, record, details, line comments, CI log}.
 local DEPENDENCIES_MAX = 200
-
-local function refuse_unless_holder(t, epoch)
-  if epoch ~= t.epoch then
-    return refuse(STALE, 'the task has had another holder since this epoch', 'current', t.epoch)
-  end
-  if t.status == 'cancelled' then
-    return refuse(CONFLICT, 'the task was cancelled; stop working on it', 'status', t.status, 'reason', 'cancelled')
-  end
-  if t.status ~= 'in_progress' then
-    return refuse(CONFLICT, 'the task is ' .. t.status .. '; only its holder can update its change', 'status', t.status)
-  end
-  if t.owner == '' then return refuse_task(t) end
-  return refuse_other(member_of(t.owner), 'the attempt at t-' .. t.n)
-end
 
 -- A change can build on tasks that its own task does not name, such as the parts of a dependency. They become its
 -- dependencies, so that it waits when one of them is reopened.
@@ -40,9 +26,21 @@ local function add_dependencies(t, task_ids)
   index_dependencies(t)
 end
 
+-- Returns an error unless a series matches the task's active pull request `p`, which can be nil.
+local function refuse_other_series(series_name, c, p)
+  if p and p.series == series_name then return nil end
+  if is_pull_series(series_name) then
+    return refuse(CONFLICT, 'the pull request of this series has ended, or belongs to another task')
+  end
+  local has_landed_there = c.series == series_name and is_in_series(c)
+  if p and not has_landed_there then
+    return refuse(CONFLICT, 'the task belongs to a pull request; run: claudebench work --pull-requests')
+  end
+end
+
 local function reply(c)
-  local details, comments = unpack(redis.call('HMGET', k_changedetails(c.id), 'details', 'comments'))
-  return {last_position(), cmsgpack.pack(c), details, comments, is_repeatable = true}
+  local details, comments, output = unpack(redis.call('HMGET', k_changedetails(c.id), 'details', 'comments', 'output'))
+  return {last_position(), cmsgpack.pack(c), details, comments, output, is_repeatable = true}
 end
 
 local update = cmsgpack.unpack(packed_update)
@@ -56,7 +54,11 @@ if refusal then return refusal end
 -- An earlier revision can land after its worker has lost the task. The new holder's revision is then not needed.
 local has_landed = c.state == 'landed' or c.state == 'merged'
 if has_landed and c.landed_revision > c.dropped_revision then return reply(c) end
+local p = active_pull_request_of(t)
+refusal = refuse_other_series(s.name, c, p)
+if refusal then return refusal end
 
+if is_pull_series(s.name) then join_pull_request(t, p) end
 local revision = math.max(c.revision, update.revision or 0)
 local is_new_attempt = c.epoch ~= t.epoch
 local is_transition = is_new_attempt or update.state ~= c.state or revision > c.revision

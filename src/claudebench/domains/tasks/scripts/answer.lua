@@ -1,26 +1,9 @@
 -- answer: ends the question of a task, which becomes ready, or completed if a user accepts that nothing changed.
 --
--- uses  presence sweep transitions ownership changes reopening split_tasks refuse event instructions
+-- uses  presence sweep transitions ownership changes reopening split_tasks refuse event instructions pull_requests
 -- KEYS  task
 -- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
-
--- Records that no further revision of a landed change will come. This withdraws its rejection.
-local function keep_as_it_is(c)
-  local state = 'set_aside'
-  if is_in_series(c) then
-    state = 'landed'
-  elseif c.dropped_revision >= c.landed_revision then
-    state = 'dropped'
-  elseif c.merged_revision >= c.landed_revision then
-    state = 'merged'
-  end
-  c.rejected_revision = math.min(c.rejected_revision, c.landed_revision - 1)
-  local is_new_state = state ~= c.state
-  if is_new_state then enter_state(c, state) end
-  store_change(c)
-  if is_new_state then emit_change(c, state, c.landed_revision) end
-end
 
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
@@ -31,7 +14,7 @@ end
 if is_stale(t, epoch) then return stale(t, 'the task has another question now; read it first') end
 local question = cjson.decode(redis.call('HGET', k_task(n), 'result'))
 local c = change_of(t)
-local has_rejected_work = c and awaits_revision(c) and is_in_series(c)
+local has_rejected_work = c and awaits_revision(c) and has_work_to_keep(t, c)
 if accept == '1' and is_taken_over(t) then
   if without_work ~= '1' then return refuse_asking(t) end
   if t.waiting > 0 then return refuse(CONFLICT, 'the task waits for other tasks', 'waitsFor', t.waiting) end
@@ -42,12 +25,14 @@ end
 
 if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run
 if text ~= '' and accept ~= '1' then add_instruction(t, by, text) end
-if accept == '1' and c and c.landed_revision > 0 then keep_as_it_is(c) end
+reset_rounds(t)
+if accept == '1' and c and (c.landed_revision > 0 or has_rejected_work) then keep_as_it_is(c) end
 if accept == '1' and resume_parts(t) then
   renew_dependencies(t)
 elseif accept == '1' then
   local result = cjson.encode({summary = question.text, acceptedBy = by})
   finish(t, 'completed', 'result', result)
+  delete_pull_if_empty(t)
   local payload = '{' .. task_members(t) .. ',"fenced":' .. tostring(epoch ~= '') .. ',"result":' .. result .. '}'
   return {emit('task.completed', 't-' .. t.n, payload), t.n, unpack(stored(n))}
 end

@@ -1,7 +1,7 @@
 -- complete: completes a task for its holder. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event
+-- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event pull_requests
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)
@@ -16,6 +16,7 @@ if resume_parts(t) then
   return {last_position(), t.status, t.finished_ms}
 end
 finish(t, 'completed', 'result', result)
+delete_pull_if_empty(t)
 local fenced = epoch ~= '' and 'true' or 'false'
 local result_json = result ~= '' and result or 'null,"resultGiven":false'
 local payload = '{' .. task_members(t) .. ',"fenced":' .. fenced .. ',"result":' .. result_json .. '}'

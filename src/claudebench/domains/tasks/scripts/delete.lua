@@ -1,7 +1,7 @@
 -- delete: deletes a task that no instance holds.
 --
 -- flags  allow-oom
--- uses  presence sweep queue ownership transitions dependencies changes unlanded_work refuse event
+-- uses  presence sweep queue ownership transitions dependencies changes unlanded_work refuse event pull_requests
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has unmerged work.
 local t = load_task(n)
@@ -20,8 +20,15 @@ if not is_given_up and has_unlanded_work(t) then
   return refuse(CONFLICT, string.format("the task's work has not landed. To land it, type `claudebench task takeover "
     .. 't-%d --submit`. To give it up, first type `claudebench %s t-%d`', t.n, give_up, t.n), 'reason', 'unlanded')
 end
+local p = t.options.pull_root and pull_request_of(t)
+local ends_pull_request = p and is_pull_unneeded(p, t)
+-- The other tasks of a pull request are found through their parents.
+if p and not ends_pull_request and (t.n == p.n or t.options.split_epoch) then
+  return refuse(CONFLICT, "the task's pull request is not finished; merge or close it, or cancel the task's parts")
+end
 
 withdraw(t, '')
+if ends_pull_request then delete_pull_request(p) end
 remove_ready(t)
 forget({t})
 settle(t.n)

@@ -2,7 +2,7 @@
 -- Assessment: TASK_UPDATE
 --
 -- flags  allow-oom
--- uses  presence sweep transitions claiming task task_agent queue unlanded_work refuse ownership event
+-- uses  presence sweep transitions claiming task task_agent queue unlanded_work refuse ownership event pull_requests
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n instance epoch update
 -- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
@@ -122,6 +122,7 @@ elseif changes_status then
   local outcome = ',"fenced":' .. tostring(epoch ~= '')
   if status == 'completed' then
     finish(t, status, 'result', '')
+    delete_pull_if_empty(t)
     outcome = outcome .. ',"result":null,"resultGiven":false'
     position = emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
   else

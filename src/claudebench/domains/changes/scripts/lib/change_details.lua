@@ -53,6 +53,6 @@ end
 local function trim_closed_details(c)
   local key = k_changedetails(c.id)
   for _, revision in ipairs(c.earlier_revisions or {}) do forget_revision(c, revision) end
-  redis.call('HDEL', key, 'comments')
+  redis.call('HDEL', key, 'comments', 'output')
   if redis.call('HSTRLEN', key, 'diff') > LARGE_DIFF_BYTES then redis.call('PEXPIRE', key, LARGE_DIFF_KEPT_MS) end
 end

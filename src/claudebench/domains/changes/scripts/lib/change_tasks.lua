@@ -1,5 +1,6 @@
 -- change_tasks: what a rejection, an eviction or a drop does to the change's task and to its dependents.
 -- uses  clock task queue dependencies ownership attempts reopening split_tasks agent_sessions event instructions
+-- uses  persons refuse
 -- KEYS  task asking dependents waits stuck
 
 -- Takes an unfinished task from its holder, if it has one. This uses no attempt.
@@ -84,4 +85,18 @@ local function send_back(t, why)
     wait_again(dependent, t.n)
   end
   return dropped
+end
+
+local function refuse_unless_holder(t, epoch)
+  if epoch ~= t.epoch then
+    return refuse(STALE, 'the task has had another holder since this epoch', 'current', t.epoch)
+  end
+  if t.status == 'cancelled' then
+    return refuse(CONFLICT, 'the task was cancelled; stop working on it', 'status', t.status, 'reason', 'cancelled')
+  end
+  if t.status ~= 'in_progress' then
+    return refuse(CONFLICT, 'the task is ' .. t.status .. '; only its holder can update its change', 'status', t.status)
+  end
+  if t.owner == '' then return refuse_task(t) end
+  return refuse_other(member_of(t.owner), 'the attempt at t-' .. t.n)
 end

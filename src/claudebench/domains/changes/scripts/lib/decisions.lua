@@ -1,5 +1,5 @@
 -- decisions: the common start of the user's decisions about a change.
--- uses  change_records outcomes series refuse
+-- uses  change_records outcomes series refuse pull_requests
 -- KEYS  changedetails
 --
 -- A `decision` is an unpacked `PackedDecision` (store.py). Its `landed` is what the user sees in git, which the server
@@ -28,6 +28,15 @@ local function refuse_unmergeable(c, digest)
   if digest ~= c.digest then return refuse_as_changed(c) end
 end
 
+-- Returns an error if a change is approved and merged on a forge.
+local function refuse_pull_change(c)
+  local p = is_pull_series(c.series) and load_pull_request(c.series)
+  if not p then return nil end
+  local place = p.url ~= '' and ': ' .. p.url or ', which `claudebench work --pull-requests` opens'
+  return refuse(CONFLICT, name_change(c) .. ' is approved and merged in its pull request' .. place,
+    'reason', 'pullRequest')
+end
+
 -- Returns the change with `landed` applied, or nil and an error. Writes nothing.
 local function load_decided(decision)
   local landed = decision.landed
@@ -35,7 +44,8 @@ local function load_decided(decision)
   if not c then return nil, refuse_unknown(decision.id) end
   local refusal = refuse_change(c) or refuse_stale(c, decision.digest)
   if refusal then return nil, refusal end
-  if not landed then return c end
+  if landed and is_from_other_branch(c, landed, decision.series) then decision.landed = nil end
+  if not decision.landed then return c end
   refusal = refuse_series(load_series(decision.series))
   if refusal then return nil, refusal end
   decision.verb = apply_outcome(c, landed, decision.series)

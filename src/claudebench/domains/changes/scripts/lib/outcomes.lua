@@ -1,5 +1,5 @@
 -- outcomes: applies what a rebuild or a review has found in git to a change.
--- uses  task persons changes change_records change_tasks series
+-- uses  task persons changes change_records change_tasks series pull_requests pull_rounds
 --
 -- An `outcome` is an unpacked `PackedOutcome` (store.py).
 
@@ -16,6 +16,14 @@ local function change_for(outcome, series_name)
   local c = load_change(outcome.id) or new_change(outcome.id, series_name, nil)
   if c.title == '' then c.title = outcome.title end
   return c
+end
+
+-- Returns whether an outcome must be ignored: it is from the branch of a merged or closed pull request, or from a copy
+-- of the change. Only the task's holder moves a change into a pull request, or out of one.
+local function is_from_other_branch(c, outcome, series_name)
+  if is_ended_series(series_name) then return true end
+  if outcome.state == 'merged' or not c.n or c.series == series_name then return false end
+  return is_pull_series(c.series) or is_pull_series(series_name)
 end
 
 -- Each of the next three functions returns the verb of the event to append, or nil if the outcome was known.
@@ -86,10 +94,10 @@ local function save_outcome(c, outcome, verb)
   save_change(c, is_latest and not is_frozen and outcome.details or nil)
   if not verb and c.digest ~= former_digest then verb = 'refreshed' end
   if not verb then return end
-  if verb == 'evicted' then
-    local t = load_task(c.n)
-    for _, dropped in ipairs(send_back(t, 'change evicted')) do ask_about_drop(t, dropped) end
-  end
+  if verb == 'evicted' then return_evicted(load_task(c.n)) end
+  if verb == 'landed' then outdate_head(c) end
+  local merged_task = verb == 'merged' and c.n and is_pull_series(c.series) and load_task(c.n)
+  if merged_task then delete_pull_if_empty(merged_task) end
   local is_unaccepted = verb == 'merged' and (c.state == 'dropped' or awaits_revision(c))
   emit_change(c, verb, outcome.revision, is_unaccepted)
 end

@@ -1,0 +1,78 @@
+-- deliver_feedback: rejects the change of a pull request's top-level task, once for each key, and counts the round.
+--
+-- uses  presence sweep task changes change_records rejections pull_requests pull_rounds refuse event
+-- KEYS  changedetails
+-- ARGV  given_ms actor meta series_name packed_feedback summary
+-- `packed_feedback` is a `PullRequestFeedback` (MessagePack), and `summary` the start of its reason.
+-- Returns {position, a `FeedbackResult`}.
+local DELIVERED_MAX = 5000
+local SURPLUS_BYTES_MAX = 40000
+local CAUSES = {ci = 'a failed CI job', review = 'another review', conflict = 'a conflict with its target'}
+
+local function has_known_key(p, keys)
+  local is_known = {}
+  for _, key in ipairs(p.delivered) do is_known[key] = true end
+  for _, key in ipairs(keys) do
+    if is_known[key] then return true end
+  end
+  return false
+end
+
+-- Returns line comments as a text to append to an instruction.
+local function describe_comments(comments)
+  local text = ''
+  for at, comment in ipairs(comments) do
+    if #text > SURPLUS_BYTES_MAX then
+      return text .. '\n\n' .. (#comments - at + 1) .. ' more line comments did not fit; mention that in your summary.'
+    end
+    local quoted_path = string.gsub(cjson.encode(comment.path), '\\/', '/')
+    text = text .. '\n\nOn ' .. quoted_path .. ', line ' .. comment.line .. ': ' .. comment.text
+  end
+  return text
+end
+
+-- Returns the rejection for reject_change. Line comments beyond the limits become a part of the instruction.
+local function write_rejection(c, feedback)
+  local comments = collect_comments(c, feedback.comments)
+  local surplus = {}
+  while exceeds_comment_limits(comments) do table.insert(surplus, 1, table.remove(comments)) end
+  local instruction = feedback.reason .. describe_comments(surplus)
+  return {by = 'claudebench', reason = summary, instruction = instruction, comments = comments}
+end
+
+local p = load_pull_request(series_name)
+if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
+local refusal = refuse_pull_writer(p)
+if refusal then return refusal end
+local feedback = cmsgpack.unpack(packed_feedback)
+if has_known_key(p, feedback.keys) then return {last_position(), 'known'} end
+local t = load_task(p.n)
+local is_review = feedback.kind == 'review'
+local is_outdated = not is_review and (p.head == '' or feedback.head ~= p.head)
+if p.state ~= 'open' or is_outdated or t.status == 'cancelled' then return {last_position(), 'refused'} end
+if #p.delivered + #feedback.keys > DELIVERED_MAX then
+  return refuse(LIMIT, p.url .. ' has had too much feedback; merge or close it',
+    'reason', 'feedback', 'limit', DELIVERED_MAX)
+end
+local c = change_of(t) or new_change(change_id_of(t), p.series, t)
+refusal = refuse_more_changes(c.listed_in and 0 or 1)
+if refusal then return refusal end
+
+-- A guest's words may reach only the guest's own agents, and only a task's comments are filtered like that.
+if refuse_task(t) then
+  feedback.reason = feedback.reason .. describe_comments(feedback.comments) .. '\n\n' .. feedback.output
+  feedback.comments = {}
+  feedback.output = ''
+end
+local is_new_round = not is_in_round(p)
+p.accepts_no_change = is_review and (p.accepts_no_change or not awaits_revision(c))
+if is_review then p.review_key = feedback.keys[#feedback.keys] end
+for _, key in ipairs(feedback.keys) do p.delivered[#p.delivered + 1] = key end
+c.series = p.series
+c.revision = math.max(c.revision, 1) -- a task that has only planned parts has no revision to reject
+reject_change(c, t, write_rejection(c, feedback))
+if feedback.output ~= '' then redis.call('HSET', k_changedetails(c.id), 'output', feedback.output) end
+emit_change(c, 'rejected', c.revision)
+local has_asked = is_new_round and not begin_round(p, t, CAUSES[feedback.kind])
+store_pull_request(p)
+return {emit_pull_request(p, 'returned'), has_asked and 'asked' or 'delivered'}

@@ -1,0 +1,30 @@
+-- record_pull: records what the forge shows of a pull request. A repeated call changes nothing.
+--
+-- flags  allow-oom
+-- uses  presence sweep pull_requests pull_rounds pull_endings refuse event
+-- ARGV  given_ms actor meta series_name version packed_seen merged_into merged_revisions
+-- `packed_seen` and `merged_revisions` are maps (MessagePack): the fields to set, and change id -> revision.
+-- Returns {position, record}.
+local p = load_pull_request(series_name)
+if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
+local refusal = refuse_pull_writer(p)
+if refusal then return refusal end
+local seen = cmsgpack.unpack(packed_seen)
+local is_known = true
+for name, value in pairs(seen) do is_known = is_known and p[name] == value end
+if is_known then return {last_position(), pack_pull_request(p), is_repeatable = true} end
+if tonumber(version) ~= p.version or not is_active_pull(p) then
+  return refuse(STALE, 'the record of the pull request has changed; read it again', 'current', p.version)
+end
+if p.state == 'open' and (seen.state == 'unopened' or seen.number ~= p.number) then
+  return refuse(CONFLICT, 'the series already has the pull request ' .. p.url)
+end
+
+local verb = seen.state == 'open' and 'opened' or seen.state
+if seen.state == p.state then verb = 'updated' end
+for name, value in pairs(seen) do p[name] = value end
+p.version = p.version + 1
+if is_active_pull(p) then store_pull_request(p) else store_ended_pull(p) end
+if p.state == 'merged' then merge_pull_request(p, cmsgpack.unpack(merged_revisions), merged_into) end
+if p.state == 'closed' then close_pull_request(p) end
+return {emit_pull_request(p, verb), pack_pull_request(p), is_repeatable = true}
