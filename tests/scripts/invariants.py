@@ -63,6 +63,7 @@ NO_INDEX = {
     "queued_changes",
     "aside_changes",
     "series_age",
+    "active_pull_requests",
 }
 DEAD_LETTERS_MAX = 10_000
 WEBHOOKS_MAX = 16
@@ -116,6 +117,7 @@ class Snapshot:
     deps: dict[int, list[int]] = field(default_factory=dict)
     done: set[int] = field(default_factory=set)
     changes: dict[str, dict[str, Any]] = field(default_factory=dict)
+    pulls: dict[str, dict[str, Any]] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
     since: str = ""  # up to here the events are those of a former version
 
@@ -182,6 +184,7 @@ def problems_now(found: Snapshot, once_completed: set[str]) -> list[str]:
         *_path_leases(found),
         *_questions(found),
         *_changes(found),
+        *_pull_requests(found),
     ]
 
 
@@ -195,6 +198,8 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:  #
             found.deps[int(rest)] = [int(n) for n in fields.get("deps", b"").split()]
         case "change_records", "hash":
             found.changes = {id_: msgspec.msgpack.decode(packed) for id_, packed in _pairs(content).items()}
+        case "pull_requests", "hash":
+            found.pulls = {series: msgspec.msgpack.decode(packed) for series, packed in _pairs(content).items()}
         case "idem", "hash":
             found.keys = set(_pairs(content))
         case _, "string" if name in {"done", "ls", "sent", "stalled"} or name.startswith("meta"):
@@ -208,6 +213,7 @@ def _add(found: Snapshot, tail: str, type_: str, content: list[Any]) -> None:  #
             | "schedule_history"
             | "batch_items"
             | "unread"
+            | "ended_pull_requests"
             | "answered",
             "set" | "list",
         ):
@@ -306,6 +312,7 @@ def _indexes(found: Snapshot) -> Iterator[str]:
             wanted[place][str(n)] = score
     kept = {key: index for key, index in found.indexes.items() if key.partition(":")[0] not in NO_INDEX}
     unmerged = {str(found.changes[id_].get("n")) for id_ in found.indexes.get("open_changes", {})}
+    unmerged |= {str(n) for n, row in found.tasks.items() if row.options.pull_root}
     for spared in unmerged - kept.get("finished", {}).keys():  # by retention
         wanted["finished"].pop(spared, None)
     for key in sorted({*wanted, *kept}):
@@ -357,6 +364,8 @@ def _dependencies(found: Snapshot, once_completed: set[str]) -> Iterator[str]:
         unsettled = {int(each) for each in found.sets.get("freeing", set())}
         for each in set(found.deps[n]) - unsettled:
             status = "completed" if each in found.done else found.tasks[each].status if each in found.tasks else "gone"
+            if status == "completed" and each in found.tasks and found.tasks[each].options.pull_root:
+                status = "unmerged"
             place = "" if status == "completed" else "stuck" if status in {"failed", "cancelled", "gone"} else "waits"
             freed = f"t-{each}" in once_completed and each not in waits and each not in stuck
             if not freed and (each in waits, each in stuck) != (place == "waits", place == "stuck"):
@@ -569,3 +578,13 @@ def _changes(found: Snapshot) -> Iterator[str]:
             yield f"{key} has no change"
         if name == "dependents" and int(owner) not in found.tasks:
             yield f"{key} has no task"
+
+
+def _pull_requests(found: Snapshot) -> Iterator[str]:
+    """Check that the active pull requests are listed, and that exactly their tasks hold dependents back."""
+    active = {series: pull["n"] for series, pull in found.pulls.items() if pull["state"] in {"unopened", "open"}}
+    if active.keys() != found.indexes.get("active_pull_requests", {}).keys():
+        yield f"the active pull requests {active} and their list are not the same"
+    roots = {row.options.pull_root for row in found.tasks.values()} - {0}
+    if sorted(roots) != sorted(active.values()) or roots - found.tasks.keys():
+        yield f"the active pull requests are {active}, the rows say {roots}"

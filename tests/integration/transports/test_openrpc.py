@@ -102,6 +102,8 @@ def normalise(value: Any) -> Any:
         return [normalise(each) for each in value]
     if isinstance(value, str) and CHANGE_ID.fullmatch(value):
         return "change id"
+    if isinstance(value, str) and "/pull/t-" in value:  # a series or a branch, which ends with a part of a change id
+        return value.rpartition("-")[0]
     return "position" if isinstance(value, str) and POSITION.fullmatch(value) else value
 
 

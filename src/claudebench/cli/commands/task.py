@@ -22,6 +22,13 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import TerminalClient
 
+CI_NOTES = {
+    "none": "no CI result",
+    "pending": "CI is running",
+    "passed": "CI passed",
+    "failed": "CI failed",
+    "needs_person": "CI needs you",
+}
 FOLLOW_MS = 500
 
 MODEL = "claudebench.domains.tasks.model"
@@ -288,8 +295,23 @@ def print_backlog(backlog: dict[str, Any]) -> None:
         output.print_note("No live instance can take the unserved tasks. To see why: claudebench task why ID")
 
 
+def _describe_pull_request(pull: dict[str, Any]) -> str:
+    """Return a text such as `https://github.com/acme/shop/pull/40 (open, CI passed, approved)`."""
+    if pull["state"] == "unopened":
+        cause = "`claudebench work --pull-requests` opens it" if pull.get("isReady") else "its work is not finished"
+        return f"not opened yet ({pull.get('reason', cause)})"
+    notes = [pull["state"]]
+    if pull["state"] == "open":
+        notes += [CI_NOTES[pull.get("ci", "none")], "approved" if pull.get("isApproved") else "", pull.get("reason")]
+    return f"{pull.get('url', 'never opened')} ({', '.join(filter(None, notes))})"
+
+
 def print_explanation(answer: dict[str, Any]) -> None:
     output.print_text(f"{answer['id']} is {answer['status'].replace('_', ' ')}. {answer['explanation']}")
+    if issue := answer.get("issue"):
+        output.print_text(f"Issue: {issue['url']} ({issue['state']})")
+    if pull := answer.get("pullRequest"):
+        output.print_text(f"Pull request: {_describe_pull_request(pull)}")
     if "nextStep" in answer:
         output.print_note(f"Try: {answer['nextStep']}")
 

@@ -19,17 +19,18 @@ from claudebench.client.generated.types import (
     EventWaitResult, ExecutorLease, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList,
     HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances,
     InstructionProgress, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment, LockList, LockState, LossReview,
-    MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems, QuestionList,
-    RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit,
-    ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport,
-    SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding,
-    SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion,
-    StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task,
-    TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
-    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo,
-    TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult,
-    UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails,
-    WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
+    PullRequestAssignment, PullRequestDelivery, PullRequestPage, PullRequestRecord, QuestionList, RecentActivity,
+    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
+    ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule,
+    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord,
+    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
+    StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog,
+    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
+    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
+    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
+    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
+    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
 )
 
 if TYPE_CHECKING:
@@ -819,6 +820,53 @@ class ProblemCommands(CommandGroup):
         return self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
+class Pull_RequestCommands(CommandGroup):
+    """The commands `pull_request.*`. Right `person`: assign, deliver, record."""
+
+    def assign(
+        self, task_id: str, epoch: int, repository: str, target: str, **options: Unpack[CallOptions],
+    ) -> PullRequestAssignment:
+        """Give a held task its top-level task's series, or a new one after a merge or a close."""
+        return self._run(
+            "pull_request.assign", PullRequestAssignment, options, taskId=task_id, epoch=epoch, repository=repository,
+            target=target,
+        )
+
+    def deliver(
+        self, series: str, *, kind: Literal["ci", "conflict", "review"] | None = None,
+        keys: Sequence[str] | None = None, head: str | None = None, reason: str | None = None,
+        output: str | None = None, comments: Sequence[LineComment] | None = None, **options: Unpack[CallOptions],
+    ) -> PullRequestDelivery:
+        """Send failed CI, a review or a conflict to a pull request's top-level task, once for each key."""
+        feedback = given(kind=kind, keys=keys, head=head, reason=reason, output=output, comments=comments)
+        return self._run("pull_request.deliver", PullRequestDelivery, options, series=series, feedback=feedback)
+
+    def list(
+        self, *, ids: Sequence[str] | None = None, repository: str | None = None, writable: bool | None = None,
+        cursor: str | None = None, **options: Unpack[CallOptions],
+    ) -> PullRequestPage:
+        """Return a page of the pull requests that are neither merged nor closed, oldest first."""
+        return self._run(
+            "pull_request.list", PullRequestPage, options, ids=ids, repository=repository, writable=writable,
+            cursor=cursor,
+        )
+
+    def record(
+        self, series: str, version: int, state: Literal["closed", "merged", "open", "unopened"], *,
+        reason: str | None = None, number: int | None = None, url: str | None = None, head: str | None = None,
+        ci: Literal["failed", "needs_person", "none", "passed", "pending"] | None = None,
+        is_approved: bool | None = None, merged_into: str | None = None,
+        merged_revisions: Mapping[str, int] | None = None, **options: Unpack[CallOptions],
+    ) -> PullRequestRecord:
+        """Record what the forge shows of a pull request. A merge frees its dependents, and a close drops its changes.
+        """
+        return self._run(
+            "pull_request.record", PullRequestRecord, options, series=series, version=version, state=state,
+            reason=reason, number=number, url=url, head=head, ci=ci, isApproved=is_approved, mergedInto=merged_into,
+            mergedRevisions=merged_revisions,
+        )
+
+
 class RecordCommands(CommandGroup):
     """The commands `record.*`. Right `operator`: list_workspaces, rebuild, verify."""
 
@@ -1530,6 +1578,11 @@ class ClientCommands:
     def problem(self) -> ProblemCommands:
         """The commands `problem.*`."""
         return ProblemCommands(self)
+
+    @property
+    def pull_request(self) -> Pull_RequestCommands:
+        """The commands `pull_request.*`."""
+        return Pull_RequestCommands(self)
 
     @property
     def record(self) -> RecordCommands:

@@ -408,6 +408,8 @@ class ChangeRecord(ApiType, kw_only=True):
     """It is merged into a local target, but not into the remote's"""
     review_comments: list[LineComment] = []
     """The line comments on the revision that was last rejected. Lists omit them"""
+    review_output: str = ""
+    """The CI log of that revision, if it has failed. Lists omit it"""
     updated_at: str = ""
 
 
@@ -1425,6 +1427,83 @@ class Problems(ApiType, kw_only=True):
     unserved: list[MissingAgentQueue]
 
 
+class PullRequestAssignment(ApiType, kw_only=True):
+    """The task's pull request. It is null if the task's work, or work that it needs, is in another series."""
+
+    pull_request: PullRequestRecord
+
+
+class PullRequestDelivery(ApiType, kw_only=True):
+    """What has happened to feedback. `asked` means that it is stored, and the task waits for the user's answer."""
+
+    result: str
+
+
+class PullRequestFeedback(ApiType, kw_only=True):
+    """A reason to revise a pull request. Long texts are shortened."""
+
+    kind: str
+    """Where it comes from"""
+    keys: list[str]
+    """Identify it, so that it is delivered once"""
+    head: str = ""
+    """The commit that has failed or conflicts; a review needs none"""
+    reason: str = ""
+    """What the agent should change. It is an instruction"""
+    output: str = ""
+    """The end of a CI log. It is no instruction"""
+    comments: list[LineComment] = []
+    """Comments on lines"""
+
+
+class PullRequestPage(ApiType, kw_only=True):
+    """A page of pull requests."""
+
+    pull_requests: list[PullRequestRecord]
+    next_cursor: str | None = None
+
+
+class PullRequestRecord(ApiType, kw_only=True):
+    """A series that reaches its target through a pull request."""
+
+    series: str
+    task_id: str
+    """The top-level task"""
+    repository: str
+    """Such as `github.com/acme/shop`"""
+    target: str
+    """The branch into which it is merged"""
+    branch: str
+    state: str
+    version: int = 0
+    """The fencing token of `pull_request.record`"""
+    reason: str = ""
+    """Why it is not opened yet, or what else it waits for"""
+    number: int = 0
+    url: str = ""
+    head: str = ""
+    """Its latest commit on the forge"""
+    ci: str = "none"
+    """The state of the head's CI"""
+    is_approved: bool = False
+    rounds: int = 0
+    """How often it has gone back to an agent since the user last answered"""
+    delivered: list[str] = []
+    """The keys of the delivered feedback, while it is open"""
+    accepts_no_change: bool = False
+    """Only reviews wait for the agent, so it may just reply"""
+    reply: str = ""
+    """The agent's latest reply to a review for which it changed nothing"""
+    reply_key: str = ""
+    """The key of the review that `reply` answers"""
+    previous: str = ""
+    """The task's earlier series, which was merged or closed"""
+    task_status: str = ""
+    """The top-level task's status; empty after its deletion"""
+    is_ready: bool = False
+    """It has landed work, and the task and its parts are completed"""
+
+
 class Question(ApiType, kw_only=True):
     """A question that nobody has answered yet."""
 
@@ -2268,6 +2347,7 @@ class TaskExplanation(ApiType, kw_only=True):
     explanation: str
     next_step: str | None = None
     """A command that helps"""
+    pull_request: PullRequestRecord | None = None
 
 
 class TaskFinishResult(ApiType, kw_only=True):

@@ -28,7 +28,8 @@ local function is_ended_series(name) return is_pull_series(name) and not is_acti
 
 -- Returns the latest pull request of a task or part, or nil.
 local function pull_request_of(t)
-  local series_name = redis.call('HGET', k_task(root_of(t).n), 'pullRequest')
+  local root = root_of(t)
+  local series_name = redis.call('HGET', k_task(root.n), 'pullRequest')
   return series_name and load_pull_request(series_name) or nil
 end
 

@@ -1,4 +1,4 @@
-"""Examples and errors of the change commands."""
+"""Examples and errors of the commands for changes and pull requests."""
 
 from __future__ import annotations
 
@@ -46,6 +46,12 @@ CLONE = "clone/7c1e09b2d4a6f358"
 HEARTBEAT = {"series": SERIES, "executor": "3fa85f64", "clone": CLONE, "target": "main", "leaseMs": 8_000}
 FINISH_MERGE = {"series": SERIES, "clone": CLONE, "revisions": CONFIRM["revisions"]}
 FINISH_DROP = {"series": SERIES, "term": 1, "id": ID, "isMerged": False}
+ASSIGN = {"taskId": "t-1", "epoch": 1, "repository": "github.com/acme/shop", "target": "main"}
+ASSIGNED = (*CLAIMED, ("pull_request.assign", ASSIGN))
+SEEN = {"state": "open", "number": 40, "url": "https://github.com/acme/shop/pull/40"}
+OPEN = {"series": "t-1", "version": 0} | SEEN
+OPENED = (*ASSIGNED, ("pull_request.record", OPEN))
+DELIVER = {"series": "t-1", "feedback": {"kind": "review", "keys": ["review-7"], "reason": REJECT["reason"]}}
 
 _RECORD = ChangeRecord(id=ID, task_id="t-1", series=SERIES, title=TITLE, updated_at="2026-03-01T09:00:05.000Z")
 _QUEUED = to_builtins(_RECORD) | {"state": "queued", "revision": 1}
@@ -57,8 +63,29 @@ _APPROVED = (
 )
 _LEASE = {"user": "owner", "mergeClone": CLONE, "position": "1-1"}
 _SERIES = {"name": SERIES, "term": 1}
+_UNOPENED = {
+    "series": "shared/pull/t-1-9f2c41",
+    "taskId": "t-1",
+    "repository": ASSIGN["repository"],
+    "target": "main",
+    "branch": "claudebench/pull/t-1-9f2c41",
+    "state": "unopened",
+    "taskStatus": "in_progress",
+}
+_OPEN = _UNOPENED | SEEN | {"version": 1}
 
 EXAMPLES = {
+    "pull_request.assign": CommandDocs(
+        (Example("a task's first attempt", ASSIGN, {"pullRequest": _UNOPENED}, given=CLAIMED),),
+        errors=(NotFound, Conflict, Stale, LimitReached),
+    ),
+    "pull_request.list": CommandDocs((Example("all active ones", {}, {"pullRequests": [_OPEN]}, given=OPENED),)),
+    "pull_request.record": CommandDocs(
+        (Example("it was opened", OPEN, _OPEN, given=ASSIGNED),), errors=(NotFound, Conflict, Stale)
+    ),
+    "pull_request.deliver": CommandDocs(
+        (Example("a review", DELIVER, {"result": "delivered"}, given=OPENED),), errors=(NotFound, LimitReached)
+    ),
     "change.get": CommandDocs((Example("a task's change", {"id": "t-1"}, _QUEUED, given=QUEUED),), errors=(NotFound,)),
     "change.list": CommandDocs((Example("all open changes", {}, {"changes": [_QUEUED]}, given=QUEUED),)),
     "change.update": CommandDocs(

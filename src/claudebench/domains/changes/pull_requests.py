@@ -47,7 +47,7 @@ REASON_MAX = 1_000  # characters
 _pack = msgspec.msgpack.Encoder().encode
 
 RepositoryKey = Annotated[str, Meta(min_length=1, max_length=500)]
-PullSeries = Annotated[SeriesName, Meta(description="The pull request's series")]
+PullSeries = Annotated[SeriesName, Meta(description="The pull request's series, or its task's id")]
 
 
 class PullRequestAssignRequest(ChangeRequest):

@@ -271,7 +271,11 @@ def _read_series(packed: bytes) -> SeriesRecord:
 
 
 def _read_record(
-    packed: bytes, details: bytes | None = None, comments: bytes | None = None, output: bytes | None = None, diff: bytes | None = None
+    packed: bytes,
+    details: bytes | None = None,
+    comments: bytes | None = None,
+    output: bytes | None = None,
+    diff: bytes | None = None,
 ) -> ChangeRecord:
     """Decode a stored change, without the fields that only scripts use (see core/ledger/changes.lua)."""
     stored = msgspec.msgpack.decode(packed)

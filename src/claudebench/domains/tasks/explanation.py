@@ -23,6 +23,7 @@ from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
 from claudebench.identity import OWNER, SANDBOX_ROLE
 from claudebench.work.change import ChangeState, describe_progress
+from claudebench.work.pull_requests.model import PullRequestRecord, read_stored_pull_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -45,6 +46,7 @@ Reason = Literal[
     "in_progress",
     "reserved",
     "dependencies",
+    "merge",
     "blocked",
     "delayed",
     "asking",
@@ -78,13 +80,21 @@ class TaskExplanation(msgspec.Struct, rename="camel"):
     reason: Reason
     explanation: str
     next_step: Annotated[str, Meta(description="A command that helps")] | UnsetType = UNSET
+    pull_request: PullRequestRecord | UnsetType = UNSET
 
 
 class OpenDependency(NamedTuple):
-    """A task that another task waits for. Its status can also be `deleted`."""
+    """A task that another task waits for. Its status can also be `deleted` or `not_merged`."""
 
     number: str
     status: str
+
+
+class AwaitedMerge(NamedTuple):
+    """A pull request that a task waits for. It has no URL until it is opened."""
+
+    task_id: str
+    url: str
 
 
 class TaskReason(msgspec.Struct, kw_only=True):
@@ -100,6 +110,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     ending: Literal["", "lease", "time limit"] = ""  # which limit of the attempt expires at `until_ms`
     attempts: int = 0
     dependencies: list[OpenDependency] = []
+    awaited: list[AwaitedMerge] = []
     required: str = ""  # the task's type and roles, such as "@resize,gpu"
     roles: list[str] = []  # the roles that the best-matching instance lacks
     before: int = 0  # the number of more urgent tasks
@@ -130,14 +141,25 @@ class ExplanationStore:
 
     async def explain(self, workspace: str, n: int, given_ms: str, halt: Halt | None = None) -> TaskExplanation:
         """Explain the state of task `n`. If it is ready but the user has halted the agents, report the halt instead."""
-        facts = _decode_reason(await self.connection.run(EXPLAIN, workspace, given_ms, n))
+        packed_facts, packed_pull = await self.connection.run(EXPLAIN, workspace, given_ms, n)
+        facts = _decode_reason(packed_facts)
         if halt and facts.reason in CLAIMABLE:
             return TaskExplanation(
                 f"t-{n}", facts.status, "halted", f"Nobody can take it: {halt.notice}.", "claudebench resume"
             )
         explain_reason = EXPLAIN_REASON.get(facts.reason, _explain_workers)
         explanation = explain_reason(f"t-{n}", facts)
-        return TaskExplanation(f"t-{n}", facts.status, facts.reason, explanation.text, explanation.next_step or UNSET)
+        reply = TaskExplanation(f"t-{n}", facts.status, facts.reason, explanation.text, explanation.next_step or UNSET)
+        if packed_pull:
+            reply.pull_request = read_stored_pull_request(packed_pull)
+        return reply
+
+
+def _explain_merge(_: str, facts: TaskReason) -> Explanation:
+    """Name the pull requests for which a task waits. All its dependencies are completed."""
+    pulls = list(dict.fromkeys(facts.awaited))
+    names = [pull.url or f"{pull.task_id}'s pull request (not opened yet)" for pull in pulls]
+    return Explanation(f"It waits for the merge of {_join(names)}.", f"claudebench task why {pulls[0].task_id}")
 
 
 def _explain_end(task_id: str, facts: TaskReason) -> Explanation:
@@ -328,6 +350,7 @@ EXPLAIN_REASON: dict[Reason, Callable[[str, TaskReason], Explanation]] = {
     "in_progress": _explain_holder,
     "reserved": _explain_holder,
     "dependencies": _explain_dependencies,
+    "merge": _explain_merge,
     "blocked": _explain_dependencies,
     "asking": _explain_question,
     "delayed": _explain_delay,

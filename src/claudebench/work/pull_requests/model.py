@@ -97,5 +97,5 @@ def read_stored_pull_request(packed: bytes) -> PullRequestRecord:
     """Decode a stored record, without the fields that only scripts use (see core/ledger/pull_requests.lua)."""
     stored = msgspec.msgpack.decode(packed)
     stored["branch"] = branch_of(stored["series"])
-    stored["state"] = PullRequestState(stored["state"])
-    return PullRequestRecord(**{name: stored[name] for name in PullRequestRecord.__struct_fields__ if name in stored})
+    names = zip(PullRequestRecord.__struct_fields__, PullRequestRecord.__struct_encode_fields__, strict=True)
+    return msgspec.convert({encoded: stored[name] for name, encoded in names if name in stored}, PullRequestRecord)

@@ -40,7 +40,7 @@ local function write_rejection(c, feedback)
   return {by = 'claudebench', reason = summary, instruction = instruction, comments = comments}
 end
 
-local p = load_pull_request(series_name)
+local p = find_pull_request(series_name)
 if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
 local refusal = refuse_pull_writer(p)
 if refusal then return refusal end

@@ -22,8 +22,7 @@ local first = given_ids and cursor + 1 or 1
 local rows = {}
 local bytes = 0
 for at = first, #ids do
-  local t = find_task(ids[at])
-  local p = t and pull_request_of(t) or load_pull_request(ids[at])
+  local p = find_pull_request(ids[at])
   if p and is_wanted(p) then
     rows[#rows + 1] = pack_pull_request(p)
     bytes = bytes + #rows[#rows]

@@ -1,7 +1,7 @@
 -- record: records the outcomes of a rebuild, and reopens the tasks of evicted changes. Safe to repeat.
 --
 -- flags  allow-oom
--- uses  presence sweep task persons changes change_records outcomes series event
+-- uses  presence sweep task persons changes change_records outcomes series event pull_requests pull_rounds
 -- KEYS  task
 -- ARGV  given_ms actor meta series_name term packed_outcomes packed_passed
 -- The last two arguments are MessagePack: a list of `PackedOutcome`, and a text or nil.
@@ -22,6 +22,14 @@ local function may_record(c)
   return was_holder or (is_shared(series_name) and has_legacy_change(t))
 end
 
+local function record_outcome(c, outcome)
+  local verb = save_outcome(c, outcome, apply_outcome(c, outcome, series_name))
+  if verb == 'evicted' then return_evicted(load_task(c.n)) end
+  local merged_task = verb == 'merged' and c.n and is_pull_series(c.series) and load_task(c.n)
+  if merged_task then delete_pull_if_empty(merged_task) end
+  if verb then emit_outcome(c, outcome, verb) end
+end
+
 local s = load_series(series_name)
 local outcomes = cmsgpack.unpack(packed_outcomes)
 local opened = 0
@@ -38,8 +46,7 @@ local ignored = {}
 for _, outcome in ipairs(outcomes) do
   local c = change_for(outcome, s.name)
   if may_record(c) and not is_from_other_branch(c, outcome, s.name) then
-    local verb = apply_outcome(c, outcome, s.name)
-    save_outcome(c, outcome, verb)
+    record_outcome(c, outcome)
   else
     ignored[#ignored + 1] = c.id
   end

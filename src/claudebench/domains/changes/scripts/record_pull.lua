@@ -1,11 +1,11 @@
 -- record_pull: records what the forge shows of a pull request. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep pull_requests pull_rounds pull_endings refuse event
+-- uses  presence sweep pull_requests pull_rounds pull_endings refuse event change_records
 -- ARGV  given_ms actor meta series_name version packed_seen merged_into merged_revisions
 -- `packed_seen` and `merged_revisions` are maps (MessagePack): the fields to set, and change id -> revision.
 -- Returns {position, record}.
-local p = load_pull_request(series_name)
+local p = find_pull_request(series_name)
 if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
 local refusal = refuse_pull_writer(p)
 if refusal then return refusal end

@@ -1,9 +1,9 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task changes wait_reasons refuse
+-- uses  clock task changes wait_reasons refuse pull_requests
 -- KEYS  task alive inst
 -- ARGV  given_ms n
--- Returns a `TaskReason` (explanation.py) as MessagePack.
+-- Returns {a `TaskReason` (explanation.py), the task's pull request or ''}, as MessagePack.
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'the task does not exist, or finished long ago') end
 
@@ -34,17 +34,25 @@ end
 -- Lists the open direct dependencies, and the indirect ones that block the task.
 local function describe_dependencies()
   local open = {}
-  local reason = 'dependencies'
+  local reason = 'merge'
+  local awaited = {}
   local direct = waits_for(n, unpack(redis.call('HMGET', k_task(n), 'row', 'deps')))
   for at, number in ipairs(with_dependencies(direct)) do
     local dependency = load_task(number)
     local status = dependency and dependency.status or 'deleted'
     local is_blocking = blocks(status) or status == 'deleted'
     local is_direct = at <= t.waiting
+    local p = is_direct and status == 'completed' and active_pull_request_of(dependency)
+    if p then
+      status = 'not_merged'
+      awaited[#awaited + 1] = {p.task_id, p.url}
+    elseif is_direct and reason == 'merge' then
+      reason = 'dependencies'
+    end
     if is_blocking then reason = 'blocked' end
     if is_blocking or is_direct then open[#open + 1] = {number, status} end
   end
-  return {reason = reason, dependencies = open}
+  return {reason = reason, dependencies = open, awaited = awaited}
 end
 
 local facts
@@ -63,4 +71,5 @@ facts.required = needs_in(t.sig)
 facts.agent = agent_in(t.sig)
 facts.attempts = t.attempts
 facts.member = member_in(t.sig)
-return cmsgpack.pack(facts)
+local p = pull_request_of(t)
+return {cmsgpack.pack(facts), p and pack_pull_request(p) or ''}

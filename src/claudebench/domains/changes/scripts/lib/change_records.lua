@@ -1,5 +1,5 @@
 -- change_records: finds, creates and saves changes, and measures their checks and waits.
--- uses  clock task dependencies changes change_details runs refuse
+-- uses  clock task dependencies changes change_details runs refuse pull_requests
 -- KEYS  task changemeta openchanges
 local OPEN_CHANGES_MAX = 10000
 
@@ -14,6 +14,12 @@ local function find_change(any_id)
   local t = find_task(any_id)
   if t then return change_of(t) end
   return load_change(any_id)
+end
+
+-- Returns the pull request for a series' name or a task id, or nil.
+local function find_pull_request(name)
+  local t = find_task(name)
+  return t and pull_request_of(t) or load_pull_request(name)
 end
 
 local function refuse_unknown(any_id)

@@ -56,5 +56,6 @@ end
 local function save_landed(c, decision)
   if not decision.landed then return end
   store_series(load_series(decision.series))
-  save_outcome(c, decision.landed, decision.verb)
+  local verb = save_outcome(c, decision.landed, decision.verb)
+  if verb then emit_outcome(c, decision.landed, verb) end
 end

@@ -81,7 +81,7 @@ local function apply_outcome(c, outcome, series_name)
   return apply_landing(c, outcome, is_newly_landed)
 end
 
--- Saves a change after apply_outcome, which has returned `verb`. An evicted change's task is reopened.
+-- Saves a change after apply_outcome, which has returned `verb`. Returns the verb for emit_outcome, or nil.
 local function save_outcome(c, outcome, verb)
   if verb == 'landed' and c.state == 'landed' then
     measure_wait(c)
@@ -93,11 +93,11 @@ local function save_outcome(c, outcome, verb)
   local is_frozen = outcome.revision <= c.rejected_revision and (c.details_revision or c.earlier_revisions)
   save_change(c, is_latest and not is_frozen and outcome.details or nil)
   if not verb and c.digest ~= former_digest then verb = 'refreshed' end
-  if not verb then return end
-  if verb == 'evicted' then return_evicted(load_task(c.n)) end
   if verb == 'landed' then outdate_head(c) end
-  local merged_task = verb == 'merged' and c.n and is_pull_series(c.series) and load_task(c.n)
-  if merged_task then delete_pull_if_empty(merged_task) end
+  return verb
+end
+
+local function emit_outcome(c, outcome, verb)
   local is_unaccepted = verb == 'merged' and (c.state == 'dropped' or awaits_revision(c))
   emit_change(c, verb, outcome.revision, is_unaccepted)
 end
