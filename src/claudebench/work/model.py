@@ -79,6 +79,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         instructions_read: the number of the user's newest instruction that the conversation is known to have read.
         feedback: why the change came back; empty if it has not.
         findings: the fingerprints of the secrets and huge files that were last reported to the agent.
+        shown_conflicts: the files in which the worktree's pull request conflicted with its target at the last update.
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
         revision: the revision that was last submitted from this worktree.
         submitted: that revision's snapshot commit, while it is queued or has landed.
@@ -100,6 +101,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     instructions_read: int = 0
     feedback: Feedback = {}
     findings: list[str] = []
+    shown_conflicts: list[str] = []
     failures: int = 0
     revision: int = 0
     submitted: str = ""

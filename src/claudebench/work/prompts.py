@@ -7,7 +7,7 @@ import textwrap
 from typing import TYPE_CHECKING, Any
 
 from claudebench.work.instructions import FOLLOW, announce_instructions, frame_instruction, without_headings
-from claudebench.work.model import LANDED, RoundState
+from claudebench.work.model import RoundState
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
@@ -161,7 +161,7 @@ def describe_conflict(files: list[str], *, has_markers_left: bool = False, earli
     If the `earlier` feedback is about a failure that is not repaired yet, it follows.
     """
     files = [to_utf8(path) for path in files[:NAMES_MAX]]
-    cause = "Conflict markers are still in it" if has_markers_left else f"It conflicts with newer work on {LANDED}"
+    cause = "Conflict markers are still in it" if has_markers_left else "It conflicts with newer work"
     text = (
         f"Your change has not landed yet. {cause}. The newer work is merged into this directory, with your side of "
         f"each conflict last. Edit these files so that both sides work and no marker is left: {', '.join(files)}\n"

@@ -23,6 +23,7 @@ from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramNotStarted, ProgramRunner, TaskInterrupted
 from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.executor import executing_decisions
 from claudebench.work.review.items import GROUPS
 from claudebench.work.review.run_end import RunEndReporter
@@ -336,6 +337,7 @@ async def _start_merge_queue(
                 yield loop
             await run_end.finish(is_stopped=loop.is_stopping)
     finally:
+        await repair.aclose()
         await attempts.cancel()
 
 
@@ -348,7 +350,7 @@ async def _run_first_check(
         queue.on_pass = plan.choice.save
     try:
         with reporter.progress(f"running {queue.project.check or 'git'}"):
-            series = await queue.verify(plan.choice.trial if plan.choice else None)
+            series = await runner.queues.verify(plan.choice.trial if plan.choice else None)
     except TargetFails as error:
         if plan.choice:
             await plan.choice.rule_out_sandbox(error, creates_repair_task=plan.repair_task == "")
@@ -361,7 +363,10 @@ async def _run_first_check(
                 queue.client, plan.repair_task, queue.refs.target_name, error, is_sandboxed=bool(queue.project.sandbox)
             )
             repair.begin(loop, task_id, error)
-            reporter.announce("repair", f"the check fails on {queue.refs.target_name} · {task_id} repairs it first")
+            text = f"the check fails on {queue.refs.target_name} · {task_id} repairs it first"
+            if runner.queues.mode:
+                text += " · the other tasks wait until its pull request is merged"
+            reporter.announce("repair", text)
     except MergeQueuePaused as error:
         runner.pause(error)
     except GitError as error:
@@ -397,6 +402,8 @@ async def _run_and_report(
             if may_be_taken and await _was_taken_over(client, job):
                 outcome = TAKEN_OVER
                 reason = job.text
+            if isinstance(error, AskUser) and await _is_reply_to_review(client, job, error):
+                outcome = "replied"
         finally:
             reporter.end(job, outcome, reason)
         raise
@@ -410,6 +417,17 @@ async def _was_taken_over(client: AsyncClient, job: Job) -> bool:
         return is_taken_over(await client.call("task.get", id=job.id, timeout_s=HEARTBEAT_TIMEOUT_S))
     except ClaudeBenchError:
         return False
+
+
+async def _is_reply_to_review(client: AsyncClient, job: Job, question: AskUser) -> bool:
+    """Return whether the server will pass an agent's summary to a pull request's reviewer, instead of asking."""
+    if question.kind != "no change" or job.epoch == 1:
+        return False
+    try:
+        pull_request = await PullRequestRecords(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S)).find(job.id)
+    except ClaudeBenchError:
+        return False
+    return bool(pull_request and pull_request.accepts_no_change)
 
 
 def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:

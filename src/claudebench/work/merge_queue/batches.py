@@ -24,6 +24,7 @@ from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushRefused
 from claudebench.work.merge_queue.replay import ReplayStep
+from claudebench.work.merging.three_way import find_markers
 from claudebench.work.model import CheckResult, TaskStage, list_names
 
 if TYPE_CHECKING:
@@ -75,6 +76,7 @@ class RevisionSubmission:
     Args:
         epoch: the epoch in which the worker holds the task.
         follow_up_message: replaces `message` if the revision becomes a further commit of its change.
+        shown_conflicts: the conflicts of a pull request with its target that the revision's author was given.
         is_repair: whether other repairs wait for this one. It then goes first.
         on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
     """
@@ -88,6 +90,7 @@ class RevisionSubmission:
     follow_up_message: str = ""
     agent: str = ""
     hooks: tuple[str, ...] = ()
+    shown_conflicts: Collection[str] = ()
     is_repair: bool = False
     on_stage: Callable[[TaskStage], Awaitable[None]]
 
@@ -133,7 +136,7 @@ class BatchLander:
     """The waiting changes of one worker. They land in the background, so a check outlives a cancelled task."""
 
     def __init__(self, queue: MergeQueue, agents: int = 1) -> None:
-        self._queue = queue
+        self.queue = queue
         self._size_limit = min(max(agents, FIRST_BATCH_MIN), BATCH_MAX)
         self._waiting: list[QueueEntry] = []  # in order of arrival, including the current batch
         self._batch: list[QueueEntry] = []
@@ -159,7 +162,7 @@ class BatchLander:
         Raises:
             MergeQueuePaused: nothing can land, and this revision is not the cause.
         """
-        replayer = self._queue.replayer
+        replayer = self.queue.replayer
         base, work = submission.snapshot
         tree, paths = await asyncio.gather(replayer.tree_of(work), replayer.list_paths(base, work))
         commit = SeriesCommit(
@@ -196,12 +199,12 @@ class BatchLander:
         while True:
             self._has_work.clear()
             if not self._find_unjudged() and not any(map(self._may_land, self._waiting)):
-                self._queue.checks.forget_failures()
+                self.queue.checks.forget_failures()
                 await self._has_work.wait()
                 continue
             try:
                 with suppress(Stale):  # someone else has moved the branch, so start again from there
-                    async with self._queue.take_turn() as view:
+                    async with self.queue.take_turn() as view:
                         await self._take_step(view)
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
                 for entry in self._waiting:
@@ -218,7 +221,7 @@ class BatchLander:
             await self._land_batch(view)
             return
         await self._judge(view, entry, entry.failure)
-        await self._queue.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
+        await self.queue.checks.forget_failure(entry.failure.commit)  # the agent may submit the same tree again
         entry.failure = None
         entry.batchmates = []
 
@@ -245,7 +248,7 @@ class BatchLander:
             if ALL_PATHS in hold.paths:
                 return hold
             if entry.touches(hold.paths):
-                merged = await self._queue.replayer.apply(entry.commit, hold.tree)
+                merged = await self.queue.replayer.apply(entry.commit, hold.tree)
                 if any(path in hold.paths for path in merged.conflicts):
                     return hold
         return None
@@ -259,7 +262,7 @@ class BatchLander:
 
     async def _land_batch(self, view: SeriesView) -> None:
         """Check one batch, and land it or narrow down its failure. Entries without a verdict keep waiting."""
-        queue = self._queue
+        queue = self.queue
         plan = await queue.planner.plan(view)
         if plan.removals and not queue.is_repairing_target:  # an eviction can take back tasks that wait here
             await queue.rebuild_in_turn(view)
@@ -292,7 +295,7 @@ class BatchLander:
 
     async def _try_to_publish(self, view: SeriesView, series: CheckedSeries) -> None:
         """Land a batch that has passed, or find the member that the server or the remote refuses."""
-        queue = self._queue
+        queue = self.queue
         try:
             await self._publish(view, series)
         except RevisionsRefused as error:
@@ -329,7 +332,7 @@ class BatchLander:
         self, view: SeriesView, plan: RebuildPlan, steps: list[ReplayStep], entry: QueueEntry
     ) -> list[ReplayStep]:
         """Return the steps with a revision on top. If it cannot join the batch, return them unchanged."""
-        replayer = self._queue.replayer
+        replayer = self.queue.replayer
         change_id = entry.commit.change_id
         record = view.records.get(change_id)
         if record and record.is_done:  # the branch has moved, but this process or another did not live to record it
@@ -340,11 +343,14 @@ class BatchLander:
 
         tree = steps[-1].tree if steps else plan.tree
         merged = await replayer.apply(entry.commit, tree)
-        if merged.conflicts or merged.tree == tree:
+        unresolved = await self._find_unresolved(view, entry, merged.tree)
+        # A conflict without markers, as in a binary file, can be resolved without an edit.
+        is_resolution = not self._batch and self.queue.list_conflicts(view.tips.target)
+        if merged.conflicts or unresolved or (merged.tree == tree and not is_resolution):
             # A conflict with the batch is no verdict, because the batch may never land.
             alone = await replayer.apply(entry.commit, plan.tree)
-            if alone.conflicts:
-                entry.answer(LandingVerdict("conflict", conflicts=alone.conflicts))
+            if conflicts := alone.conflicts or await self._find_unresolved(view, entry, alone.tree):
+                entry.answer(LandingVerdict("conflict", conflicts=conflicts))
             elif alone.tree == plan.tree:
                 entry.answer(LandingVerdict("unchanged"))
             return steps
@@ -362,12 +368,18 @@ class BatchLander:
         self._batch.append(entry)
         return _mark_if_follow_up(extended, entry.submission, was_merged=bool(record and record.merged_revision))
 
+    async def _find_unresolved(self, view: SeriesView, entry: QueueEntry, tree: str) -> list[str]:
+        """Return a pull request's conflicts with its target that are new to a revision, or still have markers."""
+        conflicts = self.queue.list_conflicts(view.tips.target)
+        marked = await find_markers(self.queue.git, tree, conflicts)
+        return [path for path in conflicts if path in marked or path not in entry.submission.shown_conflicts]
+
     async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""
-        local_target = await self._queue.refs.read_local_target()
-        if not local_target or not self._queue.project.remote:
+        local_target = await self.queue.refs.read_local_target()
+        if not local_target or not self.queue.project.remote:
             return False
-        revisions = await read_merged_revisions(self._queue.git, local_target)
+        revisions = await read_merged_revisions(self.queue.git, local_target)
         return revisions.get(commit.change_id, 0) >= commit.revision
 
     async def _has_outdated_correction(self, view: SeriesView) -> bool:
@@ -376,7 +388,7 @@ class BatchLander:
         corrected = {commit.id for commit in view.commits if commit.change_id in change_ids}
         if not corrected:
             return False
-        latest = await self._queue.read()
+        latest = await self.queue.read()
         return not corrected.issubset(commit.id for commit in latest.commits)
 
     async def _publish(self, view: SeriesView, series: CheckedSeries) -> None:
@@ -386,8 +398,9 @@ class BatchLander:
             claim = RevisionClaim(
                 id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch
             )
-            revisions.append(NewRevision(claim, entry.submission.agent, entry.submission.hooks))
-        await self._queue.publish(view, series, revisions)
+            submission = entry.submission
+            revisions.append(NewRevision(claim, submission.agent, submission.hooks, submission.follow_up_message))
+        await self.queue.publish(view, series, revisions)
         for entry in self._batch:
             entry.has_landed = True
             entry.answer(LandingVerdict("landed", series.check))
@@ -405,7 +418,7 @@ class BatchLander:
 
     async def _narrow_down(self, view: SeriesView) -> QueueEntry | None:
         """Take the next step after a failure. Return the only possible culprit, once there is just one."""
-        queue = self._queue
+        queue = self.queue
         if not queue.is_repairing_target and not await queue.is_up_to_date(view):
             await queue.rebuild_in_turn(view)  # the moved target may be the cause
             return None
@@ -416,10 +429,10 @@ class BatchLander:
 
     async def _judge(self, view: SeriesView, entry: QueueEntry, failure: LoneFailure) -> None:
         """Find out why a single revision has failed. If it is not at fault, it keeps waiting."""
-        checks = self._queue.checks
+        checks = self.queue.checks
         task_id = entry.submission.task_id
         check = failure.check
-        has_newer_work = entry.commit.tree != await self._queue.replayer.tree_of(failure.commit)
+        has_newer_work = entry.commit.tree != await self.queue.replayer.tree_of(failure.commit)
         has_failed_twice = entry.batchmates and all(other.has_landed for other in entry.batchmates)
         if has_failed_twice and entry.commit.revision == 1:  # for a later one, it pays to find out the exact cause
             entry.answer(LandingVerdict("check failed", check, may_be_overtaken=has_newer_work))
@@ -443,14 +456,9 @@ class BatchLander:
         """Return whether the series still passes without a failed revision. If not, rebuild it, which may pause."""
         # The base has passed before. While others wait, it is checked again only after two failures in a row.
         is_queue_busy = any(map(self._may_land, self._waiting))
-        if self._queue.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
+        if self.queue.is_repairing_target or (is_queue_busy and not self._was_last_verdict_bad):
             return True
-        result = await self._queue.checks.decide_again(
-            view.tips.landed or view.tips.target, f"the landed work without {task_id}"
-        )
-        if result.has_failed:
-            await self._queue.rebuild_in_turn(view)
-        return not result.has_failed
+        return await self.queue.recheck_base(view, task_id)
 
     def _send_back(self, entry: QueueEntry, verdict: LandingVerdict) -> None:
         entry.answer(verdict)

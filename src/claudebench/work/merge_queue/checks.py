@@ -76,7 +76,10 @@ class TreeChecker:
 
     async def try_once(self, commit: str, description: str) -> CheckResult:
         """Run the check once, unless the tree has passed before."""
-        return await self.find_pass(commit) or await self._run(commit, description)
+        if result := await self.find_pass(commit):
+            return result
+        async with self._worktrees.check_turn:  # another series may be checking the same tree
+            return await self.find_pass(commit) or await self._run(commit, description)
 
     async def decide(self, commit: str, description: str) -> CheckResult:
         """Run the check until the tree has passed once or failed twice. A timeout is never repeated."""
@@ -92,7 +95,8 @@ class TreeChecker:
     async def decide_again(self, commit: str, description: str) -> CheckResult:
         """Decide without trusting an earlier pass. This detects a broken environment, such as a stopped database."""
         if self._worktrees.project.check and await self.find_pass(commit):
-            await self._run(commit, description)
+            async with self._worktrees.check_turn:
+                await self._run(commit, description)
         return await self.decide(commit, description)
 
     async def forget_failure(self, commit: str) -> None:

@@ -156,7 +156,7 @@ async def _without_reverted(git: Git, commits: list[LoggedCommit], target: str) 
 
 
 def _is_task_work(commit: LoggedCommit) -> bool:
-    return commit.has_one_parent and (bool(_identify(commit).task_id) or takeover.is_revert(commit))
+    return commit.has_one_parent and (bool(identify_commit(commit).task_id) or takeover.is_revert(commit))
 
 
 async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCommit]:
@@ -164,31 +164,38 @@ async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCom
     # A duplicate must stay one when its parent, the original, is merged or is not requested.
     parent_ids = {commit.parent for commit in commits} - {commit.id for commit in commits}
     parents = await _look_up(git, parent_ids)
-    identities = {commit.id: (commit.change_id, commit.revision) for commit in map(_identify, [*parents, *commits])}
+    identities = {
+        commit.id: (commit.change_id, commit.revision) for commit in map(identify_commit, [*parents, *commits])
+    }
     taken = set()
     series = []
-    for commit in map(_identify, commits):
+    for commit in map(identify_commit, commits):
         unique = commit
         identity = identities[commit.id]
         if identity in taken or identity == identities.get(commit.parent):
             # A replay stores this message. So the duplicate keeps its own id after the original is dropped.
-            unique = _identify(replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip()))
+            unique = identify_commit(
+                replace(commit, message=f"{commit.message}\n\n(replay of commit {commit.id})".strip())
+            )
         taken.add((unique.change_id, unique.revision))
         series.append(unique)
     return series
 
 
-def _identify(commit: LoggedCommit) -> SeriesCommit:
+def identify_commit(commit: LoggedCommit) -> SeriesCommit:
+    """Return a commit with the change that its trailer names, or as a change without a task."""
     fields = (commit.id, commit.parent, commit.tree, commit.message, commit.author)
     # A project can have `Task` trailers of its own.
     trailers = [match for value in commit.trailers("Task") if (match := TASK_TRAILER.fullmatch(value))]
     trailer = trailers[0] if len(trailers) == 1 else TASK_TRAILER.fullmatch(takeover.convert_trailers(commit))
     if trailer:
         revision = int(trailer["revision"])
-        return SeriesCommit(*fields, change_id=trailer["change"], revision=revision, task_id=trailer["task"])
+        return SeriesCommit(
+            *fields, change_id=trailer["change"], revision=revision, task_id=trailer["task"], is_merge=commit.is_merge
+        )
     # The author's name is left out, because git trims its punctuation in a replay.
     digest = _digest([commit.author["GIT_AUTHOR_EMAIL"], commit.author["GIT_AUTHOR_DATE"], commit.message])
-    return SeriesCommit(*fields, change_id=digest[:CHANGE_ID_LENGTH], revision=1, task_id="")
+    return SeriesCommit(*fields, change_id=digest[:CHANGE_ID_LENGTH], revision=1, task_id="", is_merge=commit.is_merge)
 
 
 def _digest(value: object) -> str:

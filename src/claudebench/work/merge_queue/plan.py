@@ -112,7 +112,7 @@ class RebuildPlanner:
             return series  # the failures of a waiting batch still count
         try:
             while series.check.has_failed:
-                await self._require_passing_target(view.tips.target)
+                await self.require_passing_target(view.tips.target)
                 culprit = await self._bisect(view, series.commits)
                 removals.append(_evict(view.changes[culprit.change_id], "fails the check"))
                 series = await self.build(view, removals)
@@ -125,8 +125,10 @@ class RebuildPlanner:
         names = [change.name for change in view.group(commits).values()]
         return f"{self._target_name} with {list_names(names)}" if names else self._target_name
 
-    async def _require_passing_target(self, target: str) -> None:
-        result = await self._checks.decide_again(target, self._target_name)
+    async def require_passing_target(self, target: str, *, trusts_earlier_pass: bool = False) -> CheckResult:
+        """Return the check's pass on the target alone, or raise `TargetFails`."""
+        decide = self._checks.decide if trusts_earlier_pass else self._checks.decide_again
+        result = await decide(target, self._target_name)
         if result.has_failed:
             step = "check" if result.command == self._checks.command else "setup"
             raise TargetFails(
@@ -136,6 +138,7 @@ class RebuildPlanner:
                 self._screening.screener.mask(result),  # it can become the description of a repair task
                 target,
             )
+        return result
 
     async def _bisect(self, view: SeriesView, commits: list[SeriesCommit]) -> SeriesCommit:
         """Return a commit that fails while its parent passes. The last one is known to fail, and their base to pass."""

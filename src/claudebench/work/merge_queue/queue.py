@@ -27,7 +27,7 @@ from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.commit_style import read_style
-from claudebench.work.merge_queue.history import patch_digests
+from claudebench.work.merge_queue.history import patch_digests, read_commits
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
@@ -42,7 +42,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.change import ChangeRecord
     from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
@@ -71,6 +73,7 @@ class NewRevision(NamedTuple):
     claim: RevisionClaim
     agent: str
     hooks: tuple[str, ...] = ()
+    follow_up_message: str = ""
 
 
 class RevisionsRefused(Exception):
@@ -86,7 +89,10 @@ class MergeQueue:
 
     `call` replaces `client.call` for the records, for example to wait for an unavailable server.
     Methods that read or move a branch can raise `MergeQueuePaused`.
+    A pull request has a subclass, in `pull_requests/branch_queue.py`.
     """
+
+    holds_ci_files = False  # whether a change to CI files needs the user before it is pushed
 
     def __init__(
         self, worktrees: Worktrees, client: AsyncClient, reporter: QueueReporter, call: ServerCall | None = None
@@ -94,10 +100,11 @@ class MergeQueue:
         self.checkout = worktrees.checkout
         self.project = worktrees.project
         self.client = client
+        self.call: ServerCall = call or client.call
         self.git = Git(worktrees.checkout.top, OPTIONS)
-        self.refs = LandingRefs(self.git, worktrees.checkout.common_dir, self.project, reporter.announce)
+        self.refs = self._create_refs(reporter)
         self.screener = ChangeScreener(worktrees.checkout, self.refs.target_ref)
-        self.records = ChangeRecords(call or client.call, self.refs.series, self.refs.local_series, self.screener.mask)
+        self.records = ChangeRecords(self.call, self.refs.series, self.refs.local_series, self.screener.mask)
         self._screening = SeriesScreening(self.git, self.screener, self.records, self.project.remote)
         self.replayer = Replayer(self.git)
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
@@ -107,10 +114,13 @@ class MergeQueue:
         self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
         self.on_pass: Callable[[CheckResult], None] = lambda _: None  # called before a series is published
-        self._reporter = reporter
+        self.reporter = reporter
         self._reader = SeriesReader(self.git, self.refs, self.records)
         # Without this lock, a task that starts during a landing would find it unrecorded, and wait for a whole check.
         self._publishing = asyncio.Lock()
+
+    def _create_refs(self, reporter: QueueReporter) -> LandingRefs:
+        return LandingRefs(self.git, self.checkout.common_dir, self.project, reporter.announce)
 
     async def read(self, *, strict: bool = True, target: str = "") -> SeriesView:
         """Return the series without waiting for the turn. `SeriesReader.read` describes the arguments."""
@@ -136,6 +146,31 @@ class MergeQueue:
             return top_of(view.tips.target, await self.replayer.write(view.tips.target, plan.steps))
         view, series = await self._rebuild()
         return top_of(view.tips.target, series.commits)
+
+    def has_unchecked_work(self, tip: str) -> bool:  # noqa: ARG002
+        """Return whether a result of `tip` has work that may fail the setup, and that its task must repair."""
+        return False
+
+    def list_conflicts(self, tip: str) -> list[str]:  # noqa: ARG002
+        """Return the conflicts in a result of `tip`. The landing branch has none, because it evicts such changes."""
+        return []
+
+    async def choose_hook_base(self, base: str) -> str:
+        """Return the commit that the commit hooks see as HEAD, for work on top of `base`."""
+        return base
+
+    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:
+        """Return whether the series passes without a task's failed revision. If not, rebuild it, which may pause."""
+        base = view.tips.landed or view.tips.target
+        result = await self.checks.decide_again(base, f"the landed work without {task_id}")
+        if result.has_failed:
+            await self.rebuild_in_turn(view)
+        return not result.has_failed
+
+    async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
+        """Return the commits of a change that has left the series."""
+        await self.refs.fetch_saved(change.saved_branch)
+        return await read_commits(self.git, change.commits)
 
     async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
         """Make sure that work can land: commits can be signed, the branch can move, and the check passes now.
@@ -192,10 +227,12 @@ class MergeQueue:
             Conflict: another process has the turn, and `wait` is false.
         """
         async with AsyncExitStack() as locks:
-            await locks.enter_async_context(queue_up(self.refs.state_dir / "queue", wait=wait))
+            await locks.enter_async_context(queue_up(self.refs.turn_folder, wait=wait))
             await self.refs.require_idle_checkout(wait=wait)
             if self.project.remote:
-                await locks.enter_async_context(hold_advisory_lock(self.client, "landing", inf if wait else 0))
+                await locks.enter_async_context(
+                    hold_advisory_lock(self.client, self.refs.turn_lock, inf if wait else 0)
+                )
             # The locks avoid wasted checks. This fences a process that has lost them.
             await self.records.begin_rebuild()
             yield await self.record_findings()
@@ -214,7 +251,7 @@ class MergeQueue:
         for change in view.unproven:
             if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
                 text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
-                self._reporter.announce("kept", text)
+                self.reporter.announce("kept", text)
         # An edited squash is only recognised as a whole. If the branch is deleted, later reads lack what is recorded.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
@@ -231,9 +268,7 @@ class MergeQueue:
             change = removal.change
             if change.id in pending:
                 await self.refs.keep_locally(change.saved_branch, change.commits[-1].id)
-                self._reporter.announce(
-                    "drop", f"{change.name} is dropped · its work is saved on {change.saved_branch}"
-                )
+                self.reporter.announce("drop", f"{change.name} is dropped · its work is saved on {change.saved_branch}")
         for change_id in pending:
             await self.records.finish_drop(change_id, is_merged=change_id in merged)
 
@@ -307,7 +342,7 @@ class MergeQueue:
     async def commit_style(self) -> CommitStyle:
         """Return how the project writes commit messages. It is read once."""
         if self._style is None:
-            self._style = await read_style(self.git, f"refs/heads/{self.project.target}")
+            self._style = await read_style(self.git, self.refs.target_ref)
         return self._style
 
     async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
@@ -338,7 +373,7 @@ class MergeQueue:
         outcomes = [removal.change.outcome(removal.state, removal.reason) for removal in unrecorded]
         await self.records.record([*findings, *outcomes])
         for removal in unrecorded:
-            self._reporter.announce(removal.state, _describe_removal(removal))
+            self.reporter.announce(removal.state, _describe_removal(removal))
 
 
 def _list_merged(view: SeriesView) -> set[str]:

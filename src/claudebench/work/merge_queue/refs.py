@@ -29,6 +29,7 @@ STALE_LOCK_S = 10  # the age at which a ref's lock file counts as left by a kill
 NETWORK_S = 300  # the timeout of a fetch or push
 LOCAL_LANDED_REF = f"refs/heads/{LANDED}"
 SEEN_REF = "refs/claudebench/seen"  # the remote's landing branch, as this clone last saw it
+PROBE = "claudebench/probe"  # a temporary branch
 PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 BRANCH_RULE = re.compile(r"protected branch|non-fast-forward|force.push|cannot lock|failed to update", re.IGNORECASE)
 """Matches a remote's reasons for declining a push that concern the branch, and not the commits."""
@@ -59,6 +60,14 @@ class PushRefused(MergeQueuePaused):
         self.output = output
 
 
+class SeriesBlocked(MergeQueuePaused):
+    """Raised when one pull request's branch needs the user. The other series continue."""
+
+
+class SeriesEnded(MergeQueuePaused):
+    """Raised when a pull request is merged or closed. Its task waits until the server knows what follows."""
+
+
 class Tips(NamedTuple):
     """The latest commits of the landing branch and of the target.
 
@@ -74,8 +83,11 @@ class Tips(NamedTuple):
 class LandingRefs:
     """The refs of the landing branch and the target. With a remote, the local landing branch is only a copy."""
 
-    def __init__(self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None]) -> None:
+    def __init__(
+        self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None], branch: str = LANDED
+    ) -> None:
         """Work out the ref names. `common_dir` is the `.git` directory that all worktrees of the repository share."""
+        self.branch = branch
         self._git = git
         self._announce = announce
         self._common_dir = common_dir
@@ -83,13 +95,16 @@ class LandingRefs:
         self._target_branch = project.target  # the user's branch for which the work is meant, such as `main`
         # With a remote, both branches are read from their remote-tracking refs.
         prefix = f"refs/remotes/{project.remote}" if project.remote else "refs/heads"
-        self._landed_ref = f"{prefix}/{LANDED}"
+        self._landed_ref = f"{prefix}/{branch}"
         self.target_ref = f"{prefix}/{project.target}"
         # For messages: `main` or `origin/main`.
         self.target_name = f"{project.remote}/{project.target}".removeprefix("/")
         # Holds the merge queue's lock files, and its `LocalNotes`.
         self.state_dir = common_dir / "claudebench-landing"
         self._checkout_lock = self.state_dir / "checkout.lock"
+        # The locks of the series' turn, on this machine and on the server.
+        self.turn_folder = self.state_dir / "queue"
+        self.turn_lock = "landing"
         # The names of the series on the server. Without a remote, each clone has a series of its own.
         self.local_series = f"clone/{_read_clone_id(self.state_dir)}"
         target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
@@ -100,10 +115,23 @@ class LandingRefs:
 
         With a remote, this also updates the local copy of the landing branch.
         """
+        commits = await self._fetch_tips(strict=strict)
+        published = commits.get(self._landed_ref, "")
+        landed = published
+        if self._remote and not published:
+            landed = commits.get(SEEN_REF) or commits.get(LOCAL_LANDED_REF, "")
+        elif self._remote and {commits.get(SEEN_REF), commits.get(LOCAL_LANDED_REF)} != {published}:
+            if commits.get(SEEN_REF) != published:
+                await self._download_lfs_objects(published)
+            await self._update_copy(published)
+        return Tips(landed, commits[self.target_ref], published)
+
+    async def _fetch_tips(self, *, strict: bool) -> dict[str, str]:
+        """Fetch both branches, and return the commits of their refs and copies, by ref."""
         if self._remote:
             # The `*` makes it a pattern, so the fetch succeeds if the landing branch does not exist yet.
             specs = (
-                f"+{LOCAL_LANDED_REF}*:{self._landed_ref}*",
+                f"+refs/heads/{self.branch}*:{self._landed_ref}*",
                 f"+refs/heads/{self._target_branch}:{self.target_ref}",
             )
             try:
@@ -114,15 +142,16 @@ class LandingRefs:
         commits = await self._read_refs("objectname", self._landed_ref, self.target_ref, LOCAL_LANDED_REF, SEEN_REF)
         if self.target_ref not in commits:
             raise MergeQueuePaused(f"The target branch {self.target_name} does not exist. Create it again.")
-        published = commits.get(self._landed_ref, "")
-        landed = published
-        if self._remote and not published:
-            landed = commits.get(SEEN_REF) or commits.get(LOCAL_LANDED_REF, "")
-        elif self._remote and {commits.get(SEEN_REF), commits.get(LOCAL_LANDED_REF)} != {published}:
-            if commits.get(SEEN_REF) != published:
-                await self._download_lfs_objects(published)
-            await self._update_copy(published)
-        return Tips(landed, commits[self.target_ref], published)
+        return commits
+
+    async def fetch_target(self) -> str:
+        """Fetch only the remote's target, and return its tip."""
+        await self._run_on_remote(*FETCH, "--", self._remote, f"+refs/heads/{self._target_branch}:{self.target_ref}")
+        return await self._git.resolve(self.target_ref)
+
+    async def require_push_access(self, commit: str) -> None:
+        """Raise `MergeQueuePaused` unless the remote accepts the user's credentials for a push. Nothing is sent."""
+        await self._run_on_remote(*PUSH, "--dry-run", "--", self._remote, f"+{commit}:refs/heads/{PROBE}")
 
     async def read_local_target(self) -> str:
         """Return the tip of this clone's own target branch, or '' if it has none."""
@@ -147,7 +176,7 @@ class LandingRefs:
             return
         try:
             if self._remote:
-                await self._push(LANDED, new, f"--force-with-lease={LOCAL_LANDED_REF}:{old}")
+                await self._push(self.branch, new, f"--force-with-lease=refs/heads/{self.branch}:{old}")
             else:
                 await self.require_not_checked_out()
                 async with self._writing():
@@ -157,7 +186,7 @@ class LandingRefs:
             if tip == old:  # nobody else moved the branch, so the error has another cause
                 raise
             if tip != new:  # otherwise the push has succeeded, and only its reply was lost
-                raise Stale(f"someone else has moved {LANDED}") from None
+                raise Stale(f"someone else has moved {self.branch}") from None
         if self._remote:
             await self._update_copy(new)
 
@@ -201,7 +230,7 @@ class LandingRefs:
 
     async def try_push(self, commit: str) -> None:
         """Push a commit to a temporary branch, and rewind it. Raise `MergeQueuePaused` if the remote declines."""
-        branch = "claudebench/probe"
+        branch = PROBE
         await self._push(branch, commit, "--force")
         # A hook that forbids force pushes can give any reason, so only a trial shows it.
         parent = await self._git.resolve(f"{commit}^")

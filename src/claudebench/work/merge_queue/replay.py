@@ -154,9 +154,12 @@ class Committer(NamedTuple):
         )
         return cls(git, must_sign=sign_setting == "true", has_identity=bool(identity))
 
-    async def commit(self, tree: str, parent: str, message: str, author: dict[str, str]) -> str:
+    async def commit(
+        self, tree: str, parent: str, message: str, author: dict[str, str], second_parent: str = ""
+    ) -> str:
         """Create a commit. `author` has git's `GIT_AUTHOR_*` variables, or is empty for the user."""
-        options = (f"-p{parent}", "-S" if self.must_sign else "--no-gpg-sign")
+        parents = [f"-p{commit}" for commit in (parent, second_parent) if commit]
+        options = (*parents, "-S" if self.must_sign else "--no-gpg-sign")
         identity = {} if self.has_identity else OWN_IDENTITY
         env = NO_PROMPTS | identity | author
         try:

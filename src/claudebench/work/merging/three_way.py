@@ -20,7 +20,7 @@ from claudebench.work.git import GitError
 from claudebench.work.merging.lists import has_past_release, merge_list
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from claudebench.work.git import Git
 
@@ -31,6 +31,8 @@ CHANGELOG = re.compile(
     r"(change[-_ ]?log|changes|news|history|release[-_ ]?notes|releases)([-_.]v?\d[\d.x]*)?(\.(md|markdown|rst|txt))?",
     re.IGNORECASE,
 )
+MARKER_LABEL = re.compile(r"^(<{7,}|\|{7,}|>{7,}) [0-9a-f]{7,64}", re.MULTILINE)
+SIDES = {"<": "target", "|": "base", ">": "pull request"}
 WITHOUT_UNION = ("-c", "merge.union.driver=git merge-file -L ours -L base -L theirs %A %O %B || exit 1")
 """Replaces git's union driver, which brings a dropped line back with its neighbour, by an ordinary merge."""
 
@@ -120,6 +122,38 @@ def _mark_added_lines(base_text: str, their_text: str) -> str:
 async def without_paths(git: Git, tree: str, paths: Iterable[str]) -> str:
     """Return the tree of a commit or a tree, without these files. Paths that it lacks are ignored."""
     return await _edit_tree(git, tree, dict.fromkeys(paths, "")) or await git.run("mktree")
+
+
+async def take_files(git: Git, tree: str, paths: Sequence[str], *, source: str) -> str:
+    """Return a tree in which some of its files are as in `source`. A file that `source` lacks is deleted."""
+    if not paths:
+        return tree
+    blobs = dict.fromkeys(paths, "")
+    listing = await git.run("--literal-pathspecs", "ls-tree", "-r", "--full-tree", "-z", source, "--", *paths)
+    for entry in listing.split("\0")[:-1]:
+        description, _, path = entry.partition("\t")
+        blobs[path] = description.split()[2]
+    return await _edit_tree(git, tree, blobs) or await git.run("mktree")
+
+
+async def with_plain_markers(git: Git, merged: MergedTree) -> MergedTree:
+    """Replace the commit ids in conflict markers by words, so that a resolution also applies to a later merge."""
+    blobs = {}
+    for path in merged.conflicts[:LIST_FILES_MAX]:
+        [text] = await _read_versions(git, path, merged.tree)
+        if text and MARKER_LABEL.search(text):
+            text = MARKER_LABEL.sub(lambda marker: f"{marker[1]} {SIDES[marker[1][0]]}", text)
+            blobs[path] = await git.run("hash-object", "-w", "--stdin", stdin=os.fsencode(text))
+    return merged._replace(tree=await _edit_tree(git, merged.tree, blobs)) if blobs else merged
+
+
+async def find_markers(git: Git, tree: str, paths: Sequence[str]) -> set[str]:
+    """Return the paths that have conflict markers in a tree."""
+    if not paths:
+        return set()
+    search = ("grep", "-l", "-z", "--no-color", "-E", "^(<{7}|>{7}) ")
+    output = await git.run("--literal-pathspecs", *search, tree, "--", *paths, codes=(0, 1))
+    return {name.removeprefix(f"{tree}:") for name in output.split("\0")[:-1]}
 
 
 def is_changelog_layout(line: str) -> bool:

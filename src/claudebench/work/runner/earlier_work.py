@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.merge_queue.history import read_commits
-
 if TYPE_CHECKING:
     from claudebench.work.change import ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
@@ -45,5 +43,5 @@ async def read_evicted(queue: MergeQueue, worktree: Worktree, change: ChangeReco
     was_dropped = change.dropped_revision >= change.landed_revision
     if not change.saved_branch or was_dropped or worktree.has_restored(change.commits):
         return []
-    await queue.refs.fetch_saved(change.saved_branch)
-    return await read_commits(queue.git, change.commits)
+    commits = await queue.read_removed(change)
+    return [] if worktree.has_restored([commit.id for commit in commits]) else commits

@@ -31,7 +31,15 @@ from claudebench.work.prompts import describe_conflict, describe_failure, descri
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
-from claudebench.work.runner.screening import describe_findings, is_allowed, screen_revision, write_question
+from claudebench.work.runner.screening import (
+    CI_INSTRUCTIONS,
+    describe_findings,
+    is_allowed,
+    screen_ci_files,
+    screen_revision,
+    write_ci_question,
+    write_question,
+)
 from claudebench.work.runner.user_work import describe_return
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
 from claudebench.worker.job import AskUser, FailTask
@@ -65,7 +73,7 @@ class TaskRounds:
         self._state = worktree.state
         self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
-        self._is_at_tip = worktree.is_new
+        self._is_at_tip = worktree.is_new and not self._queue.list_conflicts(worktree.base)
         self._is_conflict_reported = False
         self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
 
@@ -193,6 +201,7 @@ class TaskRounds:
         # That rebuild may have evicted this very change. The task then has a new epoch, and this raises.
         await attempt.update_change(ChangeState.WORKING)
         conflicts = await self._worktree.update(tip, restore=[commit.id for commit in self._evicted])
+        conflicts = sorted({*conflicts, *self._worktree.adopt_conflicts(self._queue.list_conflicts(tip))})
         self._evicted = []
         feedback = describe_conflict(conflicts, earlier=self._state.feedback)
         is_reported = feedback["files"] == self._state.feedback.get("files")  # the agent has left their markers
@@ -217,7 +226,16 @@ class TaskRounds:
         edited = await self._run_hooks(revision)
         if edited and edited != revision and not await self._passes_screening(edited):
             return None
+        if edited:
+            await self._require_allowed_ci_files(edited)
         return edited
+
+    async def _require_allowed_ci_files(self, revision: Revision) -> None:
+        """Raise `AskUser` for changes to CI files. They are no mistake, so they do not return to the agent."""
+        if findings := await screen_ci_files(self._attempt, self._state, revision):
+            self._state.findings = [finding.fingerprint for finding in findings]
+            self._enter(RoundPhase.REPAIR, describe_findings(findings, CI_INSTRUCTIONS))
+            raise AskUser(write_ci_question(self._job.id, findings))
 
     async def _find_hooks(self, snapshot: Snapshot) -> list[CommitHook]:
         """Return the hooks that can run. If the agent has deleted their tools, install these again first."""
@@ -244,9 +262,10 @@ class TaskRounds:
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
         output = ProgramOutput(self._job, attempt.programs.on_line, kind="check")
+        staged = revision._replace(snapshot=snapshot._replace(base=await self._queue.choose_hook_base(snapshot.base)))
         try:
             async with attempt.slots.hook_semaphore:
-                accepted = await attempt.hooks.run(hooks, self._worktree.files, revision, output.add)
+                accepted = await attempt.hooks.run(hooks, self._worktree.files, staged, output.add)
         except CommitHookBroken as error:
             raise MergeQueuePaused(await attempt.hooks.explain(error, self._worktree.files), error.result) from None
         except CommitRefused as refusal:
@@ -256,7 +275,7 @@ class TaskRounds:
             return None
         if accepted.fixed_paths:
             attempt.reporter.report(self._job, "hook fixed", list_names(accepted.fixed_paths))
-        return accepted.revision
+        return accepted.revision._replace(snapshot=snapshot._replace(commit=accepted.revision.snapshot.commit))
 
     async def _passes_screening(self, revision: Revision) -> bool:
         """Return False if the work has gone back to the agent for a secret or a huge file.
@@ -294,7 +313,7 @@ class TaskRounds:
         self._state.revision = revision.number
         self._state.submitted = snapshot.commit
         self._worktree.save_state()
-        if snapshot.commit == snapshot.base:
+        if snapshot.commit == snapshot.base and not self._state.shown_conflicts:
             return LandingVerdict("unchanged")
         submission = RevisionSubmission(
             task_id=self._job.id,
@@ -306,6 +325,7 @@ class TaskRounds:
             follow_up_message=revision.follow_up_message,
             agent=self._state.author,
             hooks=self._hook_titles,
+            shown_conflicts=self._state.shown_conflicts,
             is_repair=bool(self._contested),
             on_stage=self._show_queue_stage,
         )

@@ -13,20 +13,22 @@ import msgspec
 from claudebench.retry import doubled_s
 from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
-from claudebench.work.merge_queue.batches import BatchLander
-from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
 from claudebench.work.model import LANDED, CodeChange, TaskStage, is_taken_over, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
+from claudebench.work.pull_requests.model import branch_of, is_pull_series
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
+from claudebench.work.runner.queues import SeriesQueues
 from claudebench.work.runner.rounds import TaskRounds
 from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.runner.user_work import returning_to_user
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
-from claudebench.worker.job import Paused, SplitTask
+from claudebench.worker.job import AskUser, Paused, SplitTask
 
 if TYPE_CHECKING:
+    from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.attempt import TaskReporter
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
 REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
 REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
+SERIES_END_S = 60.0  # until the poller has recorded the end of a pull request
 LAST_CALL_S = 5.0  # a worker that is stopping must not wait long for an absent server
 
 
@@ -47,7 +50,8 @@ class MergeQueueRunner:
     ) -> None:
         self.programs = programs
         self.queue = queue
-        self.lander = BatchLander(queue, agents)
+        self.queues = SeriesQueues(worktrees, queue, agents)
+        self.lander = self.queues.lander
         self.hooks = CommitHooks(worktrees.checkout, worktrees.project, reporter.announce)
         self.slots = AgentSlots(agents)
         self._worktrees = worktrees
@@ -63,7 +67,15 @@ class MergeQueueRunner:
         self._reporter.set_stage(job, TaskStage.PREPARING)
         job.mask = self.queue.screener.mask
         try:
-            attempt = await self._land(job)
+            pull_request = await self.queues.assign(job.task)
+            async with self.queues.use_lander(pull_request) as lander:
+                attempt = await self._land(
+                    job, lander, has_ended_pull=bool(pull_request and not pull_request.is_active)
+                )
+        except SeriesEnded as error:
+            raise TaskInterrupted(error.reason, SERIES_END_S) from None
+        except SeriesBlocked as error:
+            raise AskUser(error.reason) from None
         except (MergeQueuePaused, SetupFailed) as error:
             self.pause(error)
             raise Paused("the queue is paused") from None
@@ -82,7 +94,7 @@ class MergeQueueRunner:
         return {
             "summary": details.summary,
             "commit": change.commits[-1] if change.commits else change.merged_into,
-            "branch": LANDED,
+            "branch": branch_of(change.series) if is_pull_series(change.series) else LANDED,
             "files": [file.path for file in details.files],
             "check": details.check.state,
         }
@@ -100,9 +112,9 @@ class MergeQueueRunner:
         else:
             reason = error.reason
             output = error.check.output if error.check else ""
-        self.programs.pool.pause_queue(self.queue.screener.mask(quote_output(reason, output)), self._wait_for_repair)
+        self.programs.pool.pause_queue(self.queue.screener.mask(quote_output(reason, output)), self.wait_for_repair)
 
-    async def _wait_for_repair(self) -> None:
+    async def wait_for_repair(self) -> None:
         """Return when the merge queue works again."""
         tips = await self._read_tips()
         while True:
@@ -111,7 +123,7 @@ class MergeQueueRunner:
             delay_s = doubled_s(REPAIR_CHECK_FIRST_S, REPAIR_CHECK_MAX_S, self._failed_repairs)
             tips = await self._wait_for_new_commit(tips, timeout_s=delay_s)
             with suppress(MergeQueuePaused, GitError):
-                await self.queue.verify()
+                await self.queues.verify()
                 return
 
     async def _wait_for_new_commit(self, old_tips: str, timeout_s: float) -> str:
@@ -124,27 +136,32 @@ class MergeQueueRunner:
             await asyncio.sleep(REF_POLL_S)
 
     async def _read_tips(self) -> str:
-        """Return a text that changes whenever the local target branch or landing branch moves."""
+        """Return a text that changes whenever the target or the landing branch moves."""
         target = self._worktrees.project.target
-        return await self._worktrees.checkout.git.run("for-each-ref", f"refs/heads/{target}", f"refs/heads/{LANDED}")
+        refs = (f"refs/heads/{target}", f"refs/remotes/*/{target}", f"refs/heads/{LANDED}")
+        return await self._worktrees.checkout.git.run("for-each-ref", *refs)
 
-    async def _land(self, job: Job) -> CodingAttempt:
+    async def _land(self, job: Job, lander: BatchLander, *, has_ended_pull: bool) -> CodingAttempt:
         """Do whatever the task still needs, and return the attempt with its change's final record."""
-        tip = await self.queue.tip()  # this also records a landing whose worker was killed
-        await self.queue.screener.load_values()
+        queue = lander.queue
+        job.mask = queue.screener.mask
+        if has_ended_pull and not _needs_work(job, await self._read_change(job)):
+            tip = await queue.git.resolve("HEAD")  # `tip` would create the landing branch
+        else:
+            tip = await queue.tip()  # this also records a landing whose worker was killed
+        await queue.screener.load_values()
         attempt = CodingAttempt(
             job=job,
             change=await self._read_change(job),
             programs=self.programs,
-            queue=self.queue,
-            lander=self.lander,
+            queue=queue,
+            lander=lander,
             hooks=self.hooks,
             slots=self.slots,
             reporter=self._reporter,
         )
         change = attempt.change
-        is_only_split = job.task.get("isSplit") and not change.landed_revision and not change.rejections
-        if not change.is_done and not is_only_split:
+        if _needs_work(job, change):
             await self._work(attempt, tip)
         elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
             async with self._worktrees.check_out(job.task, tip) as worktree:
@@ -167,16 +184,19 @@ class MergeQueueRunner:
         await attempt.update_change(ChangeState.WORKING)
         earlier = attempt.change
         setup_output = ProgramOutput(job, self.programs.on_line, kind="setup")
+        is_unchecked = attempt.queue.has_unchecked_work(tip)
         worktree = None
         try:
-            async with self._worktrees.check_out(job.task, tip, setup_output.add) as worktree:
+            async with self._worktrees.check_out(
+                job.task, tip, setup_output.add, is_base_unchecked=is_unchecked
+            ) as worktree:
                 await attempt.save_metadata(worktree=worktree.describe_for_guard(job.epoch))
                 inherit_conversation(self.queue, worktree, earlier)
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree).run()
                 attempt.change = await self._read_change(job)
                 if earlier.saved_branch and attempt.change.is_done and worktree.has_restored(earlier.commits):
-                    await self.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])
+                    await attempt.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])
                 await self._clean_up(attempt, worktree)
         except (Exception, asyncio.CancelledError):
             if worktree and not worktree.path.exists():  # it was removed, because it had no change
@@ -207,6 +227,11 @@ class MergeQueueRunner:
             self._reporter.report(attempt.job, "kept", text)
         else:
             await attempt.save_metadata(worktree=None)
+
+
+def _needs_work(job: Job, change: ChangeRecord) -> bool:
+    is_only_split = job.task.get("isSplit") and not change.landed_revision and not change.rejections
+    return not change.is_done and not is_only_split
 
 
 def _describe_landing(job: Job, details: CodeChange) -> str:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
 from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.risks.rules import RULES, Risk, fold_path
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
@@ -20,6 +21,10 @@ Your change has not landed yet, because it seems to have a secret or a huge file
 the environment or from an ignored file, and use a placeholder in examples. Never quote it in your summary, which \
 becomes the commit message. Earlier commits in this directory are not pushed. If a finding is a false alarm, do not \
 disguise it: leave it, and the user will decide. The findings:"""
+CI_INSTRUCTIONS = """\
+Your change has not landed yet, because it changes CI files, which only the user can allow. Follow the latest answer \
+in the comments. If the task still needs these edits, leave them, and the user will be asked again. The files:"""
+CI_FOLDERS = frozenset({".github", ".gitlab"})  # as a link, such a folder would put other files in the CI's place
 
 
 async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
@@ -42,16 +47,45 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     return findings
 
 
+async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
+    """Return the changes to CI files that need the user before a push, and record them with the diff."""
+    queue = attempt.queue
+    if not queue.holds_ci_files:
+        return []
+    findings = await queue.screener.find_ci_changes(*revision.snapshot, _is_ci_file, attempt.change.allowed)
+    if findings:
+        details = await describe_change(queue.git, queue.project, [revision.snapshot])
+        details.summary = state.summary
+        details.agent = state.author
+        await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
+    return findings
+
+
+def _is_ci_file(path: str) -> bool:
+    path = fold_path(path)
+    return path in CI_FOLDERS or any(rule.path.search(path) for rule in RULES if rule.risk is Risk.CI)
+
+
 def is_allowed(state: RoundState, change: ChangeRecord) -> bool:
     """Return whether the work came back only for findings that the user has allowed since."""
     allowed = {finding.fingerprint for finding in change.allowed}
     return state.feedback.get("kind") == "stopped" and allowed.issuperset(state.findings)
 
 
-def describe_findings(findings: Sequence[ScreeningFinding]) -> Feedback:
+def describe_findings(findings: Sequence[ScreeningFinding], instructions: str = INSTRUCTIONS) -> Feedback:
     """Return the feedback for the agent."""
     output = "\n".join(f"- {finding}" for finding in findings)
-    return {"kind": "stopped", "text": INSTRUCTIONS, "files": [], "output": output}
+    return {"kind": "stopped", "text": instructions, "files": [], "output": output}
+
+
+def write_ci_question(task_id: str, findings: Sequence[ScreeningFinding]) -> str:
+    """Return the question about CI files for the user."""
+    files = list_names([finding.place for finding in findings])
+    return (
+        f"The change is not pushed, because it edits {files}, and your CI would run that with its secrets.\n"
+        f"Read it with `claudebench review {task_id}`. To push it, type `claudebench review allow {task_id}`. "
+        "Otherwise answer with what the agent should do, or cancel the task."
+    )
 
 
 def write_question(task_id: str, findings: Sequence[ScreeningFinding]) -> str:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import Conflict
 from claudebench.identity import SANDBOX_ROLE
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.worker.job import FailTask, ReleaseTask
 
 if TYPE_CHECKING:
@@ -35,9 +36,13 @@ async def choose_repair_task(
     roles = [SANDBOX_ROLE] if is_sandboxed else []  # a sandboxed check writes a part of the description
     if task_id:
         task = await client.call("task.get", id=task_id)
+        if await _waits_for_merge(client, task_id):
+            return task_id
     else:
         page = await client.call("task.list", label=LABEL, limit=1)  # the newest
         task = page["tasks"][0] if page["tasks"] else None
+        if task and await _waits_for_merge(client, task["id"]):
+            return str(task["id"])
         if task is None or task["status"] not in {"pending", "in_progress"} or task["requires"] not in ([], roles):
             description = DESCRIPTION.format(command=failure.check.command, output=failure.check.output)
             text = f"Make the check pass on {target_name}"
@@ -49,18 +54,40 @@ async def choose_repair_task(
     return str(task["id"])
 
 
+async def _waits_for_merge(client: AsyncClient, task_id: str) -> bool:
+    pull_request = await PullRequestRecords(client.call).find(task_id)
+    return bool(pull_request and pull_request.is_active and pull_request.is_ready)
+
+
 class TargetRepair:
-    """Runs a worker's tasks. After `begin`, only the repair task runs, and the merge queue pauses if that fails."""
+    """Runs a worker's tasks. After `begin`, only the repair task runs, and the merge queue pauses if that fails.
+
+    With pull requests, the restriction lasts until the target passes, because reviews can return the repair.
+    """
 
     def __init__(self, runner: MergeQueueRunner) -> None:
         self._runner = runner
         self._repair: tuple[TaskLoop, TargetFails] | None = None
+        self._watching: asyncio.Task[None] | None = None
 
     def begin(self, loop: TaskLoop, task_id: str, failure: TargetFails) -> None:
         """Restrict a loop to the repair task."""
         self._repair = (loop, failure)
         loop.only_task = task_id
         self._runner.queue.is_repairing_target = True
+        if self._runner.queues.mode:
+            self._watching = asyncio.create_task(self._end_after_merge(loop))
+
+    async def _end_after_merge(self, loop: TaskLoop) -> None:
+        await self._runner.wait_for_repair()
+        self._end(loop)
+        self._runner.queue.reporter.announce("resumed", "the check passes again, so the other tasks start")
+
+    async def aclose(self) -> None:
+        """Stop waiting for the repair's merge."""
+        if self._watching:
+            self._watching.cancel()
+            await asyncio.wait([self._watching])
 
     async def run(self, job: Job) -> dict[str, Any]:
         """Run a task as `MergeQueueRunner.run` does, and lift the restriction when the repair has ended."""
@@ -73,11 +100,12 @@ class TargetRepair:
             raise
         except (Exception, asyncio.CancelledError) as error:
             is_retried = isinstance(error, FailTask) and error.retryable and job.attempt < job.task["maxAttempts"]
-            if not is_retried:
+            if not is_retried and not self._watching:
                 self._runner.pause(failure)
                 self._end(loop)
             raise
-        self._end(loop)
+        if not self._watching:
+            self._end(loop)
         return result
 
     def _end(self, loop: TaskLoop) -> None:

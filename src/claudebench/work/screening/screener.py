@@ -18,7 +18,7 @@ from claudebench.work.screening.included_values import read_included_values
 from claudebench.work.screening.matching import SecretMatcher
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from claudebench.work.screening.matching import SecretMatch
     from claudebench.work.worktrees.checkout import Checkout
@@ -93,6 +93,20 @@ class ChangeScreener:
         findings = await asyncio.to_thread(self._describe_secrets, secrets)
         fingerprints = {finding.fingerprint for finding in allowed}
         return [finding for finding in _limit([*findings, *size_findings]) if finding.fingerprint not in fingerprints]
+
+    async def find_ci_changes(
+        self, base: str, commit: str, is_ci_file: Callable[[str], bool], allowed: Iterable[ScreeningFinding]
+    ) -> list[ScreeningFinding]:
+        """Return a finding for each changed CI file, unless the user has allowed exactly its mode and content."""
+        output = await self._git.run("diff-tree", "-r", "-z", "--ignore-submodules=none", base, commit, "--")
+        fields = output.split("\0")  # descriptions and paths alternate
+        findings = []
+        for description, path in zip(fields[::2], fields[1::2], strict=False):
+            _, mode, _, blob, _ = description.split()
+            if is_ci_file(path):
+                findings.append(self._describe(path, 0, "a change to your CI", f"{mode} {blob}"))
+        fingerprints = {finding.fingerprint for finding in allowed}
+        return [finding for finding in _limit(findings) if finding.fingerprint not in fingerprints]
 
     async def _list_changes(self, base: str, commit: str) -> list[ChangedBlob]:
         output = await self._git.run("diff-tree", "-r", "-z", "--find-renames", "-l100", base, commit, "--")

@@ -24,6 +24,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED, RoundPhase, is_taken_over
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
+from claudebench.work.runner.queues import SeriesQueues
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
 
 if TYPE_CHECKING:
@@ -86,6 +87,8 @@ class TaskTakeover:
         evicted = await read_evicted(self._queue, worktree, self.change)
         if evicted or worktree.base != old_base:
             await worktree.update(await _read_tip(self._queue), restore=[commit.id for commit in evicted])
+        if conflicts := self._queue.list_conflicts(worktree.base):
+            worktree.adopt_conflicts(conflicts)
 
     async def describe_commits(self) -> CodeChange:
         """Describe the work that is committed in the worktree and has not landed."""
@@ -149,9 +152,12 @@ async def take_over(
         if not try_to_lock(session_lock):
             raise Conflict(f"{task_id} is already open in a shell or an agent; exit that, and choose there")
         client.call("change.take_over", id=task_id, epoch=task["epoch"])
+        queues = SeriesQueues(worktrees, queue)
+        queue = await queues.open_queue(await queues.find_pull_request(task))
         tip = await _read_tip(queue)
         show_step("waiting for the agent to stop" if task["status"] == "in_progress" else "preparing the worktree")
-        async with worktrees.check_out(task, tip, is_for_user=True) as worktree:
+        is_unchecked = queue.has_unchecked_work(tip)
+        async with worktrees.check_out(task, tip, is_for_user=True, is_base_unchecked=is_unchecked) as worktree:
             takeover = TaskTakeover(client, queue, task, worktree)
             await takeover.prepare()
             yield takeover

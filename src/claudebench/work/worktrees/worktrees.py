@@ -8,6 +8,7 @@ The check has a worktree of its own, in which no agent runs.
 from __future__ import annotations
 
 import asyncio
+import copy
 import fcntl
 import os
 import re
@@ -17,6 +18,8 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
 
 from claudebench.work.change import change_id_of
 from claudebench.work.file_locks import try_to_lock
@@ -97,6 +100,7 @@ class Worktree:
         self.is_new = not files.record.base
         self.head_when_opened = files.record.head  # later commits were made without a worker
         self.state = files.record.state
+        self.is_base_unchecked = False  # the base has the task's pull request, so it can be why the setup fails
         self.left_out: set[str] = set()  # the new files that the last snapshot took for the check's output
         self.backups: list[str] = []  # the branches with work that was taken out of the files since they were opened
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
@@ -213,6 +217,14 @@ class Worktree:
                 await self._back_up(snapshot.commit)
         await self._set_up(tip, commit)
         return conflicts
+
+    def adopt_conflicts(self, paths: list[str]) -> list[str]:
+        """Make the base's own conflicts a part of the task. Return those that are new, or still have markers."""
+        new = set(paths).difference(self.state.shown_conflicts)
+        if paths or self.state.shown_conflicts:
+            self.state.shown_conflicts = paths
+            self._files.save(conflicts=sorted({*paths, *self._files.record.conflicts}), state=self.state)
+        return [path for path in paths if path in new or self._files.has_markers(path)]
 
     async def repeat_setup(self, snapshot: Snapshot) -> None:
         """Run the setup again on the latest snapshot, although its inputs are the same."""
@@ -353,7 +365,7 @@ class Worktree:
         try:
             await files.set_up(self._project, digest, included, task_files or [], self._on_output)
         except SetupFailed:
-            if work == base:  # otherwise the task's change may be the cause, and only the agent can fix it
+            if work == base and not self.is_base_unchecked:  # otherwise the agent may have to fix its own change
                 raise
             if not self.stale_manifests:  # no manifest is the known cause, so any dependency can be missing
                 files.save(stale_manifests=await files.list_manifests(self._project))
@@ -533,6 +545,13 @@ class Worktrees:
         self.sandbox_caches = SandboxCaches(self._worktrees_dir)
         self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
+        self.check_turn = asyncio.Lock()  # gives this process's series the check worktree in order of arrival
+
+    def with_target(self, remote: str, target: str) -> Worktrees:
+        """Return the same worktrees for work that is meant for a remote's branch."""
+        worktrees = copy.copy(self)
+        worktrees.project = replace(self.project, remote=remote, target=target)
+        return worktrees
 
     @asynccontextmanager
     async def check_out(
@@ -542,6 +561,7 @@ class Worktrees:
         on_output: Callable[[bytes], None] = lambda _: None,
         *,
         is_for_user: bool = False,
+        is_base_unchecked: bool = False,
     ) -> AsyncIterator[Worktree]:
         """Yield a task's worktree. A new one begins at `start`. Afterwards it is removed if it has no work.
 
@@ -558,6 +578,7 @@ class Worktrees:
                 if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
                 worktree = Worktree(files, self.project, change_id_of(task["id"], task["createdAt"]), on_output)
+                worktree.is_base_unchecked = is_base_unchecked
                 try:
                     await worktree.open(start, is_for_user=is_for_user)
                     yield worktree
