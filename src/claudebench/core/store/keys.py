@@ -106,6 +106,7 @@ KEYS: dict[str, Key] = {
             "One task. `doc`: its definition (JSON, `text` first). `row`: its state (MessagePack). `result`, `error`, "
             "`description`, `arguments`: JSON; for a pending task, `result` holds its question. `worker`, `since`: "
             "the last session to work on it. `former`: the previous session and when it had the task (MessagePack). "
+            "`issue`, `issueComments`, `unapproved`: its issue, the delivered comments' keys, and an outsider's text. "
             "`instructions`: how far its agent has read the user's instructions (MessagePack). "
             "`agent`: the epoch and session of the agent that a worker started. `progress`, `outputBytes`, "
             "`outputAfter`: its progress and output reports. `halted`: when a halt blocked its agent. `offered`: when "
@@ -262,6 +263,8 @@ KEYS: dict[str, Key] = {
         Key("freeing", "freeing", "set", "Tasks whose dependents have not all been updated yet."),
         Key("done", "done", "string", "A bitmap. Bit n is set if task n was completed, even if it was later deleted."),
         Key("imported", "imported", "hash", "Imported tasks: hash of the item's text -> task. At most 200,000."),
+        Key("issues", "issues", "hash", "Imported issues: `host/owner/name#31` -> record. At most 200,000."),
+        Key("openissues", "open_issues", "zset", "The imported issues that are still wanted: issue -> task."),
         Key("dead", "dead", "zset", "Dead-lettered tasks, which failed too often: task -> when it failed."),
         Key("finished", "finished", "zset", "Finished tasks: task -> when it finished. At most 200,000."),
         Key(

@@ -229,6 +229,8 @@ def _explain_question(task_id: str, facts: TaskReason) -> Explanation:
         return Explanation(f"{question.by} asks: {question.text}", f"claudebench task answer {task_id} TEXT")
     if question.kind == "taken over":
         return Explanation(f"It is taken over. {question.text}", f"claudebench task takeover {task_id}")
+    if question.kind == "outsider":
+        return Explanation(question.text, f"claudebench review allow {task_id}")
     if question.kind == "budget":
         return Explanation("It has used up its budget.", f"claudebench budget raise {task_id}")
     text = f"{question.by} has changed nothing. Accept that, or answer with a text. It wrote: {question.text}"

@@ -26,10 +26,10 @@ Text = Annotated[str, Meta(min_length=1, max_length=500)]
 MESSAGE_MAX = 4_000  # characters
 Message = Annotated[str, Meta(min_length=1, max_length=MESSAGE_MAX)]
 QuestionKind = Annotated[
-    Literal["question", "no change", "budget", "taken over"],
+    Literal["question", "no change", "budget", "taken over", "outsider"],
     Meta(
         description="`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; "
-        "`taken over`: the user works on the task"
+        "`taken over`: the user works on the task; `outsider`: its issue needs approval"
     ),
 ]
 Reference = Annotated[str, Meta(pattern=r"^(t-|#)[1-9][0-9]{0,13}$(?!\n)", extra={"form": "t-7, or #1"})]

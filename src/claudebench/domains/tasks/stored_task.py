@@ -52,6 +52,7 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     split_epoch: int = 0  # the epoch in which its holder split the task
     precedes_parts: bool = False  # its parts wait for it, see `core/ledger/split_tasks.lua`
     is_asking: bool = False  # the task waits for an answer, and its `result` is the question
+    needs_approval: bool = False  # it is the placeholder of an outsider's issue, see `issues.py`
     had_worktree: bool = False  # it may have work for the merge queue, see `core/ledger/unlanded_work.lua`
     pull_root: int = 0  # the top-level task of its unmerged pull request, see `core/ledger/pull_requests.lua`
 

@@ -60,3 +60,9 @@ class IssueUpdate(msgspec.Struct, frozen=True):
     issue: IssueRecord
     outcome: Literal["unchanged", "created", "edited", "revived", "cancelled"]
     comments: int = 0
+
+
+def shorten_comment(text: str) -> str:
+    """Return a text that fits into a task's comment. A cut is marked, so that the agent can ask for the rest."""
+    note = "\n(the rest is cut off)"
+    return text if len(text) <= COMMENT_LENGTH_MAX else text[: COMMENT_LENGTH_MAX - len(note)] + note

@@ -34,7 +34,7 @@ end
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 local c = change_of(t)
-local refusal = refuse_task(t) or refuse_takeover(t, c)
+local refusal = refuse_task(t) or refuse_unapproved(t) or refuse_takeover(t, c)
 if refusal then return refusal end
 
 -- This also applies to a repeated call, because a revision can land just after the first one.

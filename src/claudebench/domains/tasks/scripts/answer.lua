@@ -8,6 +8,7 @@
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
+if refuse_unapproved(t) then return refuse_unapproved(t) end
 if not t.options.is_asking then
   return refuse(CONFLICT, 'the task has no open question; to write to its agent: claudebench task comment t-' .. n)
 end

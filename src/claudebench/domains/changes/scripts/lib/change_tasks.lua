@@ -42,6 +42,7 @@ end
 
 -- Suspends an unfinished task until the user decides whether it continues without the task number `dropped`.
 local function ask_about_drop(t, dropped)
+  if t.options.needs_approval then return end -- the user has yet to decide about the whole task
   release_if_held(t, 'dependency dropped')
   local text = string.format('This task builds on t-%d, whose change was dropped. ' ..
     'Answer to let it continue without t-%d, or cancel it.', dropped, dropped)

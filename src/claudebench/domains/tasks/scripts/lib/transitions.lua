@@ -68,6 +68,7 @@ end
 
 -- Returns an error if the task cannot be reopened. Only a user, not an agent, can reopen a dead letter.
 local function refuse_reopen(t, is_person)
+  if t.options.needs_approval then return refuse_unapproved(t) end
   if not t.dead or is_person then return refuse_kind(t.sig) end
   local token = calling_member() == '' and 'the operator token' or "the member's own token, not their agents' token"
   return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
