@@ -93,6 +93,15 @@ def write_message(message: str, task_id: str, change_id: str, revision: int) -> 
     return "\n\n".join(filter(None, paragraphs))
 
 
+def add_closing_line(message: str, line: str) -> str:
+    """Return a message with a line such as `Closes #31` above its trailers, unless it has that line."""
+    if not line or line in message.split("\n"):
+        return message
+    subject, _, body = fit(message, SUMMARY_BYTES_MAX - len(line) - 10).strip().partition("\n")
+    prose, trailers = _split_trailers(body.strip("\n"))
+    return "\n\n".join(filter(None, [subject, prose, line, "\n".join(trailers)]))
+
+
 def keep_task_trailer(edited: str, *, original: str) -> str:
     """Return a hook's version of a final message, with the original's `Task` trailer in its trailer block."""
     if edited in {"", original}:

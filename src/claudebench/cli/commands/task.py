@@ -35,7 +35,7 @@ MODEL = "claudebench.domains.tasks.model"
 TOOLS = "claudebench.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3  # how many of a task's dependencies the list names
 WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result from an agent or the merge queue
-QUESTION_STEPS = {"budget": "budget raise {}", "taken over": "task takeover {}"}
+QUESTION_STEPS = {"budget": "budget raise {}", "taken over": "task takeover {}", "outsider": "review allow {}"}
 BY_HAND = "Do a task yourself"
 MANAGE = "Add and follow tasks"
 # Matches the instructions for a model at the end of the hints in `domains/sessions/tools.py`.
@@ -82,17 +82,33 @@ def _read_output(client: TerminalClient, id_: str, *, follow: bool) -> Iterator[
         client.call("task.wait", id=id_, timeoutMs=FOLLOW_MS)  # returns earlier when the task ends
 
 
+class FileOrUrl(click.File):
+    """An argument that becomes an open file, unless it is a URL."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Return a URL as it is, and open anything else."""
+        is_url = isinstance(value, str) and value.startswith(("http://", "https://"))
+        return value if is_url else super().convert(value, param, ctx)
+
+
 @click.command("import", epilog=example("claudebench task import todo.md"))
-@click.argument("file", type=click.File(encoding="utf-8", errors="replace"), help="A Markdown file; - is stdin.")
+@click.argument(
+    "file", type=FileOrUrl(encoding="utf-8", errors="replace"), help="A Markdown file, - for stdin, or an issue's URL."
+)
 @with_creating_client
 @click.option("--json", "as_json", is_flag=True, help="Print the task of each item as JSON.")
-def import_list(client: TerminalClient, file: IO[str], as_json: bool) -> None:
-    """Create a task for each open item of a Markdown list. A second run adds only new items.
+def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> None:
+    """Create a task for each open item of a Markdown list, or for an issue. A second run adds only new items.
 
     In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first. The text
     above a list is added to each of its tasks. Checked items, and those below a heading such as Done, are left out.
     (agent: codex) or (agent: claude:haiku) chooses who does an item.
     """
+    if isinstance(file, str):
+        from claudebench.cli.issue_import import import_from_url
+
+        import_from_url(client, file, as_json=as_json)
+        return
     answer = client.call("task.import", markdown=file.read())
     if as_json:
         output.print_json(answer)

@@ -269,6 +269,8 @@ def _describe_task_question(task: dict[str, Any]) -> str:
     option = f"--workspace {task['workspace']}"
     if task["question"]["kind"] == "taken over":
         return f"{task_id} is taken over; to continue in its repository: claudebench task takeover {task_id}"
+    if task["question"]["kind"] == "outsider":
+        return f"{task_id} is an outsider's issue; to read it in its repository: claudebench review allow {task_id}"
     if task["question"]["kind"] == "budget":
         return f"{task_id} has used up its budget; to continue: claudebench budget raise {task_id} {option}"
     text = shorten(task["question"]["text"], QUESTION_CHARACTERS, placeholder=" …")

@@ -18,8 +18,8 @@ end
 
 -- Returns the issue of a task or of a part, or nil.
 local function issue_of(t)
-  while t and t.options.depth do t = load_task(t.options.parent) end
-  return t and load_issue(redis.call('HGET', k_task(t.n), 'issue'))
+  local root = t and root_of(t)
+  return root and load_issue(redis.call('HGET', k_task(root.n), 'issue'))
 end
 
 -- Returns an issue as an `IssueRecord`.
@@ -27,6 +27,7 @@ local function describe_issue(issue)
   local t = load_task(issue.n)
   return {repository = issue.repository, number = issue.number, url = issue.url, reference = issue.reference,
     member = issue.member, state = issue.state, labels = issue.labels, isPinned = issue.is_pinned,
-    taskId = 't-' .. issue.n, taskStatus = t and t.status or 'gone', needsApproval = t and t.options.needs_approval,
+    taskId = 't-' .. issue.n, taskStatus = t and t.status or 'gone',
+    needsApproval = t and t.options.needs_approval or false,
     hasUnapprovedText = redis.call('HEXISTS', k_task(issue.n), 'unapproved') == 1}
 end

@@ -25,6 +25,7 @@ from claudebench.errors import Conflict, LimitReached, NotFound
 from claudebench.guard.secrets.redaction import masked
 from claudebench.work.issues import model
 from claudebench.work.issues.model import IssueRecord, IssueState, IssueUpdate, UnapprovedText, WriterComment
+from claudebench.work.issues.text import find_dependencies, reveal_invisible, visible_text, without_invisible
 
 if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
@@ -60,7 +61,7 @@ class IssueImportRequest(TaskRequest):
     updated_at: Annotated[ForgeTime, Meta(description=LATE_WRITER)] = 0
     comments: Annotated[
         list[WriterComment], Meta(max_length=model.COMMENTS_MAX, description="Writers' comments, oldest first")
-    ] = []
+    ] = msgspec.field(default_factory=list)
 
     @property
     def reference(self) -> str:
@@ -85,7 +86,9 @@ class IssueApproveRequest(TaskRequest):
 
 
 class IssueListRequest(TaskRequest):
-    task_ids: Annotated[list[TaskId], Meta(max_length=model.PAGE_MAX, description="Tasks or their parts")] = []
+    task_ids: Annotated[list[TaskId], Meta(max_length=model.PAGE_MAX, description="Tasks or their parts")] = (
+        msgspec.field(default_factory=list)
+    )
     repository: Annotated[Repository | None, Meta(description="Instead: this repository's open issues")] = None
     number: Annotated[IssueNumber | None, Meta(description="With `repository`: only this issue, in any state")] = None
     cursor: Annotated[int, Meta(ge=0, le=2**46, description="`nextCursor` of the previous page")] = 0
@@ -201,8 +204,6 @@ def _pack_issue(request: IssueImportRequest) -> PackedIssue:
 
 
 def _prepare_text(request: IssueImportRequest) -> StoredIssueText:
-    from claudebench.work.issues.text import find_dependencies, reveal_invisible, visible_text, without_invisible
-
     digest = sha256(msgspec.json.encode([request.title, request.body])).hexdigest()
     title = without_invisible(request.title).strip() or f"Issue {request.reference}"
     body = visible_text(request.body)[: model.BODY_LENGTH_MAX]

@@ -29,12 +29,12 @@ class IssueRecord(msgspec.Struct, rename="camel", frozen=True, kw_only=True):
     reference: Annotated[str, Meta(description="`#31`, or `acme/shop#31` for another repository's issue")]
     task_id: str
     task_status: Annotated[str, Meta(description="The task's status, or `gone` if it was deleted")]
-    member: Annotated[str, Meta(description="The task's user; empty for the server's owner")] = ""
-    state: Annotated[IssueState, Meta(description="`deleted` includes a move to another repository")] = "open"
-    labels: Annotated[list[str], Meta(description="The labels by which workers have found it, in lower case")] = []
-    is_pinned: Annotated[bool, Meta(description="It was imported by its URL, so it needs no label")] = False
-    needs_approval: Annotated[bool, Meta(description="The task waits until the user approves the text")] = False
-    has_unapproved_text: Annotated[bool, Meta(description="That is so, or an outsider has edited it since")] = False
+    member: Annotated[str, Meta(description="The task's user; empty for the server's owner")]
+    state: Annotated[IssueState, Meta(description="`deleted` includes a move to another repository")]
+    labels: Annotated[list[str], Meta(description="The labels by which workers have found it, in lower case")]
+    is_pinned: Annotated[bool, Meta(description="It was imported by its URL, so it needs no label")]
+    needs_approval: Annotated[bool, Meta(description="The task waits until the user approves the text")]
+    has_unapproved_text: Annotated[bool, Meta(description="That is so, or an outsider has edited it since")]
 
 
 class UnapprovedText(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,10 +59,25 @@ class IssueUpdate(msgspec.Struct, frozen=True):
 
     issue: IssueRecord
     outcome: Literal["unchanged", "created", "edited", "revived", "cancelled"]
-    comments: int = 0
+    comments: int
 
 
 def shorten_comment(text: str) -> str:
     """Return a text that fits into a task's comment. A cut is marked, so that the agent can ask for the rest."""
     note = "\n(the rest is cut off)"
     return text if len(text) <= COMMENT_LENGTH_MAX else text[: COMMENT_LENGTH_MAX - len(note)] + note
+
+
+def describe_ended_task(record: IssueRecord) -> str:
+    """Return how the user gets more work done on an issue whose task has ended, or '' if it has not."""
+    task_id = record.task_id
+    match record.task_status:
+        case "completed":
+            return f'{task_id} is completed. To have it revised: claudebench review reject {task_id} "REASON"'
+        case "cancelled" if record.needs_approval:
+            return f"{task_id} is cancelled. To have it done: claudebench task import {record.url}"
+        case "cancelled" | "failed":
+            return f"{task_id} is {record.task_status}. To have it done: claudebench task retry {task_id}"
+        case "gone":
+            return f"{task_id} has ended and was deleted. For further work, open a new issue"
+    return ""

@@ -8,10 +8,12 @@ from __future__ import annotations
 import re
 import unicodedata
 from itertools import groupby
-
-from markdown_it import MarkdownIt
+from typing import TYPE_CHECKING
 
 from claudebench.work.issues.model import BODY_LENGTH_MAX
+
+if TYPE_CHECKING:
+    from markdown_it.token import Token
 
 DEPENDENCIES_MAX = 32
 QUOTATION = "> (quotation left out)"
@@ -36,7 +38,6 @@ DEPENDENCY_PHRASE = re.compile(
     re.IGNORECASE,
 )
 CODE_BLOCKS = ("fence", "code_block")
-_PARSER = MarkdownIt("commonmark", {"inline_definitions": True}).disable("inline")
 
 
 def reveal_invisible(text: str) -> str:
@@ -54,7 +55,7 @@ def visible_text(markdown: str) -> str:
     """Return Markdown without its HTML comments and other hidden text. Code stays as it is."""
     lines = _split_lines(markdown)
     lower_case = markdown[:BODY_LENGTH_MAX].lower()
-    for token in _PARSER.parse("\n".join(lines)):
+    for token in _parse_blocks(lines):
         if token.type == "definition" and token.map:  # such as `[//]: # (hidden)`
             start, end = token.map
             label = f"[{token.meta['label']}]"
@@ -88,6 +89,12 @@ def _is_invisible(char: str) -> bool:
     return char not in "\n\t" and unicodedata.category(char) != "Zs"
 
 
+def _parse_blocks(lines: list[str]) -> list[Token]:
+    from markdown_it import MarkdownIt  # noqa: PLC0415 - would slow down each start of the server
+
+    return MarkdownIt("commonmark", {"inline_definitions": True}).disable("inline").parse("\n".join(lines))
+
+
 def _split_lines(markdown: str) -> list[str]:
     return re.split(r"\r\n?|\n", markdown[:BODY_LENGTH_MAX])
 
@@ -96,7 +103,7 @@ def _split_blocks(markdown: str, token_types: tuple[str, ...]) -> list[tuple[boo
     """Split Markdown into runs of lines. Each comes with whether it is inside a block of one of the types."""
     lines = _split_lines(markdown)
     inside: set[int] = set()
-    for token in _PARSER.parse("\n".join(lines)):
+    for token in _parse_blocks(lines):
         if token.type in token_types and token.map:
             inside.update(range(*token.map))
     runs = groupby(range(len(lines)), key=lambda index: index in inside)

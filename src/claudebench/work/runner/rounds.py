@@ -15,12 +15,15 @@ from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
+    add_closing_line,
     default_message,
     mark_follow_up,
     read_summary,
     without_task_trailer,
     write_message,
 )
+from claudebench.work.issues.closing import find_closing_line
+from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -28,6 +31,7 @@ from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskS
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
+from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
@@ -220,7 +224,7 @@ class TaskRounds:
             return None
         if left_out := sorted(self._worktree.left_out):  # it is only a guess, so the user must be able to notice it
             self._report_and_log("left out", f"{list_names(left_out)}, as the check's output")
-        revision = self._create_revision(snapshot)
+        revision = await self._create_revision(snapshot)
         if not await self._passes_screening(revision):
             return None
         edited = await self._run_hooks(revision)
@@ -297,11 +301,15 @@ class TaskRounds:
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False
 
-    def _create_revision(self, snapshot: Snapshot) -> Revision:
+    async def _create_revision(self, snapshot: Snapshot) -> Revision:
         change = self._attempt.change
         number = max(change.revision, self._state.revision) + 1
         title = self._job.mask(self._job.text)  # the agent could not take a secret out of the task's text
         draft = self._state.message or default_message(title, self._state.summary)
+        task = self._job.task
+        may_have_issue = "parentId" in task or ISSUE_LABEL in task.get("labels", ())
+        if may_have_issue and not is_pull_series(change.series):  # a pull request closes its issue itself
+            draft = add_closing_line(draft, await find_closing_line(self._attempt.programs.call, task))
         message = write_message(draft, self._job.id, change.id, number)
         follow_up_message = mark_follow_up(message) if change.landed_revision else ""
         return Revision(number, snapshot, message, follow_up_message)

@@ -21,5 +21,5 @@ local was_declined = t.options.needs_approval and finished(t)
 if was_declined then reopen(t) end
 accept_text(issue, text, by)
 store_issue(issue)
-emit_issue('issue.approved', issue)
+emit_issue(issue, 'approved')
 return report_issue(issue, 'edited')

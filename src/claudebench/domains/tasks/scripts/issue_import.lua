@@ -122,5 +122,5 @@ if load_task(issue.n) then
   comments = deliver(issue, seen.comments)
 end
 store_issue(issue)
-if not was_open then emit_issue('issue.imported', issue) end
+if not was_open then emit_issue(issue, 'imported') end
 return report_issue(issue, outcome, comments)

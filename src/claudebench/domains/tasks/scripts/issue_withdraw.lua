@@ -56,5 +56,5 @@ if state ~= 'unlabelled' and fate(issue.n) == 'cancelled' then free_dependent_is
 issue.state = state
 issue.updated_at = seen_at
 store_issue(issue)
-emit_issue('issue.withdrawn', issue)
+emit_issue(issue, 'withdrawn')
 return report_issue(issue, #issue.cancelled > cancelled_before and 'cancelled' or 'unchanged')

@@ -15,14 +15,14 @@ local function store_issue(issue)
   end
 end
 
-local function emit_issue(event_type, issue)
-  return emit(event_type, 't-' .. issue.n, cjson.encode({repository = issue.repository, number = issue.number,
+local function emit_issue(issue, verb)
+  return emit('issue.' .. verb, 't-' .. issue.n, cjson.encode({repository = issue.repository, number = issue.number,
     state = issue.state, digest = issue.digest}))
 end
 
 -- Returns a script's reply: {position, `IssueUpdate` as MessagePack}.
 local function report_issue(issue, outcome, comments)
-  return {last_position(), cmsgpack.pack({issue = describe_issue(issue), outcome = outcome, comments = comments})}
+  return {last_position(), cmsgpack.pack({issue = describe_issue(issue), outcome = outcome, comments = comments or 0})}
 end
 
 local function includes(list, wanted)
@@ -82,7 +82,7 @@ local function add_dependency(t, n)
   numbers[#numbers + 1] = n
   redis.call('HSET', k_task(t.n), 'deps', table.concat(numbers, ' '))
   index_dependencies(t)
-  if fate(n) ~= 'completed' then wait_again(t, n) end
+  if dependency_status(n, t) ~= 'completed' then wait_again(t, n) end
 end
 
 -- Replaces the dependencies that came from an issue. A task that is running or finished gains none.
