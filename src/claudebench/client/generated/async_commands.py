@@ -18,19 +18,20 @@ from claudebench.client.generated.types import (
     DeliveredMessage, DeniedCalls, Document, EmitResult, EndedSession, EventListResult, EventSearchResult,
     EventWaitResult, ExecutorLease, FinishedTask, ForgottenFiles, FoundWorkspace, GossipAccepted, GossipView, HaltList,
     HaltResult, Health, HeartbeatResult, HookDecision, HookProcessed, ImportedList, InstanceHealth, Instances,
-    InstructionProgress, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment, LockList, LockState, LossReview,
-    MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult, PermissionAnswer, Problems,
-    PullRequestAssignment, PullRequestDelivery, PullRequestPage, PullRequestRecord, QuestionList, RecentActivity,
-    RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases, ReportedLimit, ReportedRequest,
-    ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer, RunReport, SavedCalls, Schedule,
-    ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult, ScreeningFinding, SeriesRecord,
-    SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult, StateDeletion, StateEntry, StateKeys,
-    StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask, Task, TaskAssignResult, TaskBacklog,
-    TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation, TaskFinishResult, TaskHistory,
-    TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo, TodoChange, TodoLists, TraceList,
-    TraceTree, TurnAdvice, UndoDiff, UndoPlan, UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult,
-    Vote, VoteList, VoteResult, WakeState, WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult,
-    WebhookRotateResult, WebhookTestResult, WorkspaceNames, WorkspaceState,
+    InstructionProgress, IssuePage, IssueUpdate, LeaderResult, LeaseAnswer, LeaseList, LimitPage, LineComment,
+    LockList, LockState, LossReview, MemberList, Metrics, NewTask, OwnIdentity, PatternShares, PauseResult,
+    PermissionAnswer, Problems, PullRequestAssignment, PullRequestDelivery, PullRequestPage, PullRequestRecord,
+    QuestionList, RecentActivity, RecordStatus, RecordStep, RecordedToolUse, RegisterResult, ReleasedLeases,
+    ReportedLimit, ReportedRequest, ReportedView, ResolveGapsResult, ResumeResult, ReviewedChange, RevokedAnswer,
+    RunReport, SavedCalls, Schedule, ScheduleDeleteResult, ScheduleDetails, SchedulePage, ScheduleTriggerResult,
+    ScreeningFinding, SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult,
+    StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask,
+    Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
+    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo,
+    TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnapprovedText, UndoDiff, UndoPlan, UndoStatus,
+    UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
+    WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
+    WorkspaceNames, WorkspaceState, WriterComment,
 )
 
 if TYPE_CHECKING:
@@ -681,6 +682,51 @@ class AsyncInstanceCommands(AsyncCommandGroup):
         )
 
 
+class AsyncIssueCommands(AsyncCommandGroup):
+    """The commands `issue.*`. Right `person`: approve, get_text, import, withdraw."""
+
+    async def approve(self, id: str, digest: str, **options: Unpack[CallOptions]) -> IssueUpdate:
+        """Give a task exactly the text that `issue.get_text` has returned. A later edit needs its own approval."""
+        return await self._run("issue.approve", IssueUpdate, options, id=id, digest=digest)
+
+    async def get_text(self, id: str, **options: Unpack[CallOptions]) -> UnapprovedText:
+        """Return the outsider's text that waits for approval. Agents cannot read it."""
+        return await self._run("issue.get_text", UnapprovedText, options, id=id)
+
+    async def import_(
+        self, repository: str, number: int, url: str, title: str, author: str, *, body: str | None = None,
+        is_from_writer: bool | None = None, is_foreign: bool | None = None, label: str | None = None,
+        is_pinned: bool | None = None, updated_at: int | None = None, comments: Sequence[WriterComment] | None = None,
+        **options: Unpack[CallOptions],
+    ) -> IssueUpdate:
+        """Create an open issue's task, or bring it up to date. An issue gets only one task."""
+        return await self._run(
+            "issue.import", IssueUpdate, options, repository=repository, number=number, url=url, title=title,
+            author=author, body=body, isFromWriter=is_from_writer, isForeign=is_foreign, label=label,
+            isPinned=is_pinned, updatedAt=updated_at, comments=comments,
+        )
+
+    async def list(
+        self, *, task_ids: Sequence[str] | None = None, repository: str | None = None, number: int | None = None,
+        cursor: int | None = None, **options: Unpack[CallOptions],
+    ) -> IssuePage:
+        """Return the issues of some tasks, or a page of a repository's open issues, without their text."""
+        return await self._run(
+            "issue.list", IssuePage, options, taskIds=task_ids, repository=repository, number=number, cursor=cursor,
+        )
+
+    async def withdraw(
+        self, repository: str, number: int, state: Literal["closed", "deleted", "unlabelled"], *,
+        updated_at: int | None = None, cancels: Literal["all", "nothing", "uncompleted"] | None = None,
+        **options: Unpack[CallOptions],
+    ) -> IssueUpdate:
+        """Record that an issue is no longer wanted, and cancel its task and the task's parts."""
+        return await self._run(
+            "issue.withdraw", IssueUpdate, options, repository=repository, number=number, state=state,
+            updatedAt=updated_at, cancels=cancels,
+        )
+
+
 class AsyncLeaseCommands(AsyncCommandGroup):
     """The commands `lease.*`. Right `person`: release."""
 
@@ -1145,7 +1191,8 @@ class AsyncTaskCommands(AsyncCommandGroup):
 
     async def ask(
         self, id: str, question: str, *, instance_id: str | None = None, epoch: int | None = None,
-        kind: Literal["budget", "no change", "question", "taken over"] | None = None, **options: Unpack[CallOptions],
+        kind: Literal["budget", "no change", "outsider", "question", "taken over"] | None = None,
+        **options: Unpack[CallOptions],
     ) -> Task:
         """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
         return await self._run(
@@ -1585,6 +1632,11 @@ class AsyncClientCommands:
     def instance(self) -> AsyncInstanceCommands:
         """The commands `instance.*`."""
         return AsyncInstanceCommands(self)
+
+    @property
+    def issue(self) -> AsyncIssueCommands:
+        """The commands `issue.*`."""
+        return AsyncIssueCommands(self)
 
     @property
     def lease(self) -> AsyncLeaseCommands:

@@ -1080,6 +1080,47 @@ class InstructionProgress(ApiType, kw_only=True):
     has_unread: bool
 
 
+class IssuePage(ApiType, kw_only=True):
+    """Issues by task id."""
+
+    issues: dict[str, IssueRecord]
+    next_cursor: int | None = None
+
+
+class IssueRecord(ApiType, kw_only=True):
+    """An issue that has become a task. It contains none of the issue's text."""
+
+    repository: str
+    """`host/owner/name`, in lower case"""
+    number: int
+    url: str
+    reference: str
+    """`#31`, or `acme/shop#31` for another repository's issue"""
+    task_id: str
+    task_status: str
+    """The task's status, or `gone` if it was deleted"""
+    member: str
+    """The task's user; empty for the server's owner"""
+    state: str
+    """`deleted` includes a move to another repository"""
+    labels: list[str]
+    """The labels by which workers have found it, in lower case"""
+    is_pinned: bool
+    """It was imported by its URL, so it needs no label"""
+    needs_approval: bool
+    """The task waits until the user approves the text"""
+    has_unapproved_text: bool
+    """That is so, or an outsider has edited it since"""
+
+
+class IssueUpdate(ApiType, kw_only=True):
+    """An issue's record, what a command has done to its task, and the number of comments that it has added."""
+
+    issue: IssueRecord
+    outcome: str
+    comments: int
+
+
 class ItemFailure(ApiType, kw_only=True):
     """The error of an item, whose number in the batch is `index`, from 0.
 
@@ -2441,7 +2482,7 @@ class TaskQuestion(ApiType, kw_only=True):
     """In the reply to its author: who will read it"""
     kind: str
     """`no change`: the text is the last message of an agent that changed nothing; `budget`: used up; `taken over`: the
-    user works on the task
+    user works on the task; `outsider`: its issue needs approval
     """
 
 
@@ -2588,6 +2629,17 @@ class TurnAdvice(ApiType, kw_only=True):
     """What the model has to do before it stops, '' for nothing."""
 
     advice: str
+
+
+class UnapprovedText(ApiType, kw_only=True):
+    """An outsider's issue as raw Markdown. Invisible characters are replaced with escape sequences."""
+
+    url: str
+    author: str
+    title: str
+    body: str
+    digest: str
+    """Identifies this text, for `issue.approve`"""
 
 
 class UndoDiff(ApiType, kw_only=True):
@@ -2861,3 +2913,11 @@ class WorkspaceState(ApiType, kw_only=True):
     tasks: list[Any]
     instances: list[Any]
     recent_events: list[Any]
+
+
+class WriterComment(ApiType, kw_only=True):
+    """A comment by somebody with write access, as the agent reads it."""
+
+    key: str
+    """A task gets each key once"""
+    text: str
