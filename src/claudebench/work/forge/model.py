@@ -154,6 +154,8 @@ class ForgePullRequest:
     target: str
     head: str
     merge_commit: str
+    opened_by: str = ""  # a login
+    has_conflict: bool = False  # Gitea also reports one while it is still testing
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

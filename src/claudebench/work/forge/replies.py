@@ -92,6 +92,7 @@ class RestPull(RestText, kw_only=True):
     base: RestBranch
     merged_at: datetime | None = None
     merge_commit_sha: str | None = None
+    mergeable: bool | None = None
 
 
 class RestReview(RestText, kw_only=True):

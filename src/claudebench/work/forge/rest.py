@@ -320,6 +320,8 @@ class RestForge(ABC):
             target=pull.base.ref,
             head=pull.head.sha,
             merge_commit=merge_commit,
+            opened_by=pull.user.login if pull.user else "",
+            has_conflict=pull.mergeable is False,
         )
 
 

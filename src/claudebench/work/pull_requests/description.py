@@ -42,19 +42,19 @@ class DescribedChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PullRequestDescription:
-    """The generated texts of a pull request, as Markdown. `issue` is the issue that it closes, or 0."""
+    """The generated texts of a pull request, as Markdown. `issue` is a reference such as `#31`, or ''."""
 
     title: str
     summary: str
     check: str
     warnings: str
     agent: str
-    issue: int
+    issue: str
 
     def write_body(self, template: str) -> str:
         """Return a new pull request's body."""
         blocks = {name: _mark_block(name, text) for name, text in self._blocks.items()}
-        closes = f"Closes #{self.issue}" if self.issue else ""
+        closes = f"Closes {self.issue}" if self.issue else ""
         body = fill_template(template, **blocks, closes=closes, agent=self.agent)
         return f"{body}\n\n{_marker('title', self.title)}"
 
@@ -72,7 +72,7 @@ class PullRequestDescription:
         return {"summary": self.summary, "check": f"{self.check}\n\n{self.warnings}".strip()}
 
 
-def describe_changes(title: str, changes: Sequence[DescribedChange], issue: int) -> PullRequestDescription:
+def describe_changes(title: str, changes: Sequence[DescribedChange], issue: str) -> PullRequestDescription:
     """Return the description of a branch's changes, which are given oldest first."""
     shown = changes[:CHANGES_SHOWN]
     paragraphs = []
@@ -107,10 +107,10 @@ def _describe_check(changes: Sequence[DescribedChange]) -> str:
     return f"{result} Written{authors} with ClaudeBench."
 
 
-def _describe_warnings(changes: Sequence[DescribedChange], issue: int) -> str:
+def _describe_warnings(changes: Sequence[DescribedChange], issue: str) -> str:
     warnings = [warning for change in changes for warning in change.details.warnings]
     referenced = {match["issue"] for change in changes for match in CLOSING_REFERENCE.finditer(change.message)}
-    if others := sorted(referenced - {f"#{issue}"}):
+    if others := sorted(referenced - {issue}):
         warnings.append(f"A commit message can close issues at the merge: {', '.join(others[:WARNINGS_SHOWN])}")
     # A file's name can contain a line break.
     lines = [f"> - {to_markdown(' '.join(warning.split()))}" for warning in dict.fromkeys(warnings)]

@@ -24,8 +24,9 @@ local function begin_round(p, t, cause)
     return true
   end
   if t.options.is_asking then return false end
+  local name = p.url ~= '' and p.url or 'The change'
   local text = string.format('%s has gone back to its agent %d times, and now has %s. ' ..
-    'Answer to let the agent continue, or close the pull request.', p.url, p.rounds, cause)
+    'Answer to let the agent continue, or close the pull request.', name, p.rounds, cause)
   add_comment(t.n, 'claudebench', cjson.encode(text), true)
   suspend(t, 'question', 'claudebench', text)
   return false

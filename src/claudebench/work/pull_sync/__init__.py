@@ -1,0 +1,1 @@
+"""Opens pull requests, returns their CI failures and reviews to the agents, and records how they end."""

@@ -1,0 +1,167 @@
+"""Looks after an open pull request: its CI, its reviews, its moving target and its description."""
+
+from __future__ import annotations
+
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from claudebench.errors import count_noun
+from claudebench.work.issues.questions import QuestionMirror
+from claudebench.work.model import fit, list_names
+from claudebench.work.pull_requests.branches import BranchState
+from claudebench.work.pull_requests.markdown import to_markdown
+from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled, record_end
+from claudebench.work.pull_sync.failures import ci_key, describe_failed_jobs, fails_on_target
+from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved
+from claudebench.work.pull_sync.status import post_reply, update_status
+from claudebench.work.pull_sync.tracked import RoundCause
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.work.forge.model import CiJob, CiResult, ForgeComment, ForgePullRequest
+    from claudebench.work.pull_requests.branch_queue import PullBranchView
+    from claudebench.work.pull_sync.reviews import ReviewRemark
+    from claudebench.work.pull_sync.tracked import TrackedPull
+
+OTHER_JOBS_WAIT_S = 900  # after a job has failed; some jobs stay pending until a person acts
+JOB_NAME_BYTES_MAX = 100
+OPTIONAL_REMARKS = (
+    "Remarks in an approval do not start the agent, because a push can dismiss the approval. "
+    "To have them addressed, ask for that in a comment."
+)
+
+
+async def follow_pull_request(tracked: TrackedPull) -> None:
+    """Act on whatever has happened to a pull request that is recorded as open."""
+    pull = await tracked.forge.get_pull_request(tracked.record.number)
+    if pull.state != "open":
+        await record_end(tracked, pull)
+        return
+    if is_cancelled(tracked.record):
+        await close_unwanted(tracked)
+        return
+    view = await tracked.queue.read()
+    await OpenPullPass(tracked, pull, view).run()
+
+
+class OpenPullPass:
+    """One pass over an open pull request. All the feedback that it finds becomes one round."""
+
+    def __init__(self, tracked: TrackedPull, pull: ForgePullRequest, view: PullBranchView) -> None:
+        self._tracked = tracked
+        self._forge = tracked.forge
+        self._pull = pull
+        self._view = view
+        self._causes: list[RoundCause] = []
+        self._obstacle = ""  # what only a person can remove
+        self._notes: list[str] = []  # for the status comment
+
+    async def run(self) -> None:
+        """Read the forge, deliver the new feedback, and update our comments."""
+        tracked = self._tracked
+        record = tracked.record
+        pull = self._pull
+        ci = await self._forge.get_ci(pull.head)
+        reviews = await self._forge.list_reviews(pull.number)
+        comments = await self._read_conversation()
+        has_approval = is_approved(reviews)
+
+        if pull.target != record.target:
+            self._obstacle = f"its base branch is now {pull.target}; change that back to {record.target} to continue"
+        else:
+            # A failure is outdated while a revision is on its way, or the forge has not noticed its push yet.
+            if record.is_ready and pull.head == self._view.trial.head:
+                await self._collect_ci(ci)
+                self._collect_verdict()
+            remarks = find_new_remarks(reviews, comments, record.delivered, pull.opened_by)
+            self._collect_remarks(remarks, has_approval=has_approval)
+
+        await tracked.store(head=pull.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
+        await post_reply(tracked, comments)
+        if self._causes and await self._is_unchanged():
+            await tracked.send_back(self._causes)
+        if record.is_ready:
+            await self._update_description()
+        if self._obstacle:
+            await tracked.report_problem(self._obstacle)
+            self._notes.append(f"This needs a person: {to_markdown(self._obstacle)}.")
+        await update_status(tracked, await self._read_task(record.task_id), comments, self._notes)
+        tracked.last_problem = self._obstacle
+
+    async def _read_conversation(self) -> list[ForgeComment]:
+        """Return the comments that answer no question. Without an issue, the task's questions are asked here."""
+        tracked = self._tracked
+        comments = await self._forge.list_comments(tracked.thread)
+        if tracked.issue:
+            return comments
+        unfinished = [change.task_id for change in self._view.records.values() if change.task_id and not change.is_done]
+        tasks = [await self._read_task(task_id) for task_id in unfinished]
+        return await QuestionMirror(self._forge, tracked.call, tracked.mask).sync(tracked.thread, tasks, comments)
+
+    async def _collect_ci(self, ci: CiResult) -> None:
+        tracked = self._tracked
+        trial = self._view.trial
+        if ci.state == "needs_person":
+            waiting = [job for job in ci.jobs if job.state == "needs_person"]
+            self._obstacle = f"CI was cancelled or awaits approval: {self._name_jobs(waiting)}"
+        if not ci.failed_jobs or ci_key(trial.head) in tracked.record.delivered:
+            return
+        failed_at = tracked.first_failures.setdefault(trial.head, monotonic())
+        if ci.state == "pending" and monotonic() - failed_at < OTHER_JOBS_WAIT_S:
+            return
+
+        at_tip = await self._forge.get_ci(trial.target)
+        at_fork = at_tip if trial.fork == trial.target else await self._forge.get_ci(trial.fork)
+        jobs = [job for job in ci.failed_jobs if not fails_on_target(job, at_tip=at_tip, at_fork=at_fork)]
+        if not jobs:
+            self._obstacle = f"CI fails on {tracked.record.target} too: {self._name_jobs(ci.failed_jobs)}"
+            return
+        feedback = await describe_failed_jobs(self._forge, trial.head, jobs, tracked.mask)
+        self._causes.append(RoundCause(feedback, "CI failed", self._name_jobs(jobs)))
+
+    def _collect_verdict(self) -> None:
+        tracked = self._tracked
+        trial = self._view.trial
+        if trial.commit == trial.head:  # the target has not moved
+            return
+        tips = BranchState(trial.head, trial.target)
+        verdict = tracked.recheck.poll(tracked.record, tips, forge_sees_conflict=self._pull.has_conflict)
+        if cause := tracked.read_verdict(verdict):
+            self._causes.append(cause)
+
+    def _collect_remarks(self, remarks: Sequence[ReviewRemark], *, has_approval: bool) -> None:
+        if not remarks:
+            return
+        if not self._causes and all(remark.is_optional for remark in remarks):
+            if any(remark.place for remark in remarks):
+                self._notes.append(OPTIONAL_REMARKS)
+            return
+        feedback = describe_remarks(remarks, has_approval=has_approval)
+        self._causes.append(RoundCause(feedback, count_noun(len(remarks), "comment")))
+
+    async def _is_unchanged(self) -> bool:
+        # The pull request's own squash moves the target too, and can look like a conflict.
+        latest = await self._forge.get_pull_request(self._pull.number)
+        return latest.state == "open" and latest.head == self._pull.head
+
+    async def _update_description(self) -> None:
+        description = await self._tracked.describe(self._view)
+        if not description:
+            return
+        pull = self._pull
+        title, body = description.update(pull.title, pull.body)
+        if (title, body) != (pull.title, pull.body):
+            # A forge has no conditional edit, so the time between reading and writing must be short.
+            pull = await self._forge.get_pull_request(pull.number)
+            title, body = description.update(pull.title, pull.body)
+            await self._forge.edit_pull_request(pull.number, title=title, body=body)
+        if description.warnings not in body.replace("\r\n", "\n"):  # a person has edited that part
+            self._notes.append(description.warnings)
+
+    async def _read_task(self, task_id: str) -> dict[str, Any]:
+        return dict(await self._tracked.call("task.get", id=task_id))
+
+    def _name_jobs(self, jobs: Sequence[CiJob]) -> str:
+        names = [" ".join(self._tracked.mask(job.name).split()) for job in jobs]
+        return list_names([fit(name, JOB_NAME_BYTES_MAX) for name in names])

@@ -1,0 +1,108 @@
+"""Opens a finished task's pull request exactly once, after its branch has passed the check on top of the target."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from claudebench.work.forge.comments import write_comment
+from claudebench.work.forge.model import ForgeThread
+from claudebench.work.pull_requests.branches import BranchState
+from claudebench.work.pull_requests.model import PullRequestState
+from claudebench.work.pull_requests.template import read_template
+from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled
+from claudebench.work.pull_sync.following import follow_pull_request
+
+if TYPE_CHECKING:
+    from claudebench.work.forge.model import ForgePullRequest
+    from claudebench.work.pull_requests.branch_queue import PullBranchView
+    from claudebench.work.pull_requests.model import PullRequestRecord
+    from claudebench.work.pull_sync.tracked import TrackedPull
+
+AT_LIMIT = "too many pull requests are open; merge or close one, or raise --max-pull-requests"
+CHECKING = "its branch is being checked on top of the target"
+OPENING = "it is being opened"
+
+
+def may_exist(record: PullRequestRecord) -> bool:
+    """Return whether the forge has the pull request, or a killed worker may have created it."""
+    return bool(record.number) or record.reason == OPENING
+
+
+def takes_slot(record: PullRequestRecord) -> bool:
+    """Return whether a pull request counts towards the limit: it is open, or about to be opened."""
+    return record.is_active and (may_exist(record) or record.reason == CHECKING)
+
+
+async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
+    """Take the next step towards a pull request. A branch that only waits costs no request."""
+    record = tracked.record
+    existing = None
+    if may_exist(record) or is_cancelled(record) or (record.is_ready and has_slot):
+        existing = await tracked.forge.find_pull_request(record.branch, record.target)
+
+    if existing:
+        await _record_opened(tracked, existing)
+        await follow_pull_request(tracked)
+    elif is_cancelled(record):
+        await close_unwanted(tracked)
+    elif not record.is_ready:
+        await tracked.store(reason="")
+    elif not has_slot:
+        await tracked.recheck.stop()
+        await tracked.report_problem(AT_LIMIT)
+    else:
+        await _check_and_open(tracked)
+
+
+async def _check_and_open(tracked: TrackedPull) -> None:
+    view = await tracked.queue.read()
+    await tracked.queue.require_open(view)
+    trial = view.trial
+    target = tracked.record.target
+    if trial.merged.tree == await tracked.queue.replayer.tree_of(trial.target) and not trial.merged.conflicts:
+        drop = f"claudebench review drop {tracked.record.task_id}"
+        await tracked.report_problem(f"{target} already has this change; to end its task: {drop}")
+        return
+    if trial.commit == trial.head and view.has_only_own_commits:  # exactly this has passed at its landing
+        await _create(tracked, view)
+        return
+
+    verdict = tracked.recheck.poll(tracked.record, BranchState(trial.head, trial.target))
+    if not verdict:
+        await tracked.store(reason=CHECKING)
+    elif verdict.kind == "passed":
+        await _create(tracked, view)
+    elif cause := tracked.read_verdict(verdict):
+        await tracked.store(head=verdict.head, reason="")
+        await tracked.send_back([cause])
+    elif verdict.kind == "skipped":
+        await tracked.report_problem(f"{target} fails the check by itself")
+    else:
+        await tracked.report_problem(f"its branch still does not pass on top of {target}")
+
+
+async def _create(tracked: TrackedPull, view: PullBranchView) -> None:
+    forge = tracked.forge
+    record = tracked.record
+    description = await tracked.describe(view)
+    if not description:
+        await tracked.report_problem(f"somebody has replaced the commits of {record.branch}; open it on the forge")
+        return
+    # The agent can change the branch's template, but not the target's.
+    body = description.write_body(await read_template(tracked.queue.git, view.trial.target))
+    await tracked.store(reason=OPENING)
+    pull = await forge.open_pull_request(branch=record.branch, target=record.target, title=description.title, body=body)
+
+    # Gitea accepts two creations at once, which happens if a worker has lost its lock without noticing.
+    first = await forge.find_pull_request(record.branch, record.target) or pull
+    if first.number < pull.number:
+        await forge.close_pull_request(pull.number)
+        thread = ForgeThread("pull_request", pull.number)
+        await write_comment(forge, thread, "duplicate", f"Closed as a duplicate of #{first.number}.")
+        pull = first
+    await _record_opened(tracked, pull)
+
+
+async def _record_opened(tracked: TrackedPull, pull: ForgePullRequest) -> None:
+    await tracked.store(state=PullRequestState.OPEN, number=pull.number, url=pull.url, head=pull.head, reason="")
+    tracked.report("opened", f"{tracked.name}  {pull.title}")
