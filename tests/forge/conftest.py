@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.support.gitea import GiteaServer, HostedRepository, running_gitea
+from tests.support.github import GitHubEmulator, GitHubStandIn, running_emulator, running_stand_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,3 +23,17 @@ def gitea(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GiteaServer]:
 def hosted(gitea: GiteaServer, tmp_path_factory: pytest.TempPathFactory) -> HostedRepository:
     """A repository whose protected `main` has the file `list`."""
     return HostedRepository(gitea, tmp_path_factory.mktemp("hosted"), {"list": "start\n"})
+
+
+@pytest.fixture(scope="session")
+def github_emulator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GitHubEmulator]:
+    """The session's GitHub emulator."""
+    with running_emulator(tmp_path_factory.mktemp("github")) as running:
+        yield running
+
+
+@pytest.fixture
+def github(github_emulator: GitHubEmulator) -> Iterator[GitHubStandIn]:
+    """A repository on the emulator, behind a stand-in that checks each request."""
+    with running_stand_in(github_emulator) as stand_in:
+        yield stand_in
