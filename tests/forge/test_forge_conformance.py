@@ -50,8 +50,19 @@ def reply_in_browser(hosted: HostedRepository, review_id: int, user: str) -> Non
     """Reply to the comment on the first line of pull request 1, which the API cannot do."""
     cookies = HTTPCookieProcessor()
     browser = build_opener(ProxyHandler({}), cookies)
-    browser.open(f"{hosted.gitea.url}/user/login", urlencode({"user_name": user, "password": PASSWORD}).encode()).close()
-    form = {"origin": "timeline", "content": "Agreed", "side": "proposed", "line": 1, "path": "list", "reply": review_id, "single_review": "true", "_csrf": {cookie.name: cookie.value for cookie in cookies.cookiejar}.get("_csrf")}
+    browser.open(
+        f"{hosted.gitea.url}/user/login", urlencode({"user_name": user, "password": PASSWORD}).encode()
+    ).close()
+    form = {
+        "origin": "timeline",
+        "content": "Agreed",
+        "side": "proposed",
+        "line": 1,
+        "path": "list",
+        "reply": review_id,
+        "single_review": "true",
+        "_csrf": {cookie.name: cookie.value for cookie in cookies.cookiejar}.get("_csrf"),
+    }
     browser.open(f"{hosted.url}/pulls/1/files/reviews/comments", urlencode(form).encode()).close()
 
 
@@ -97,7 +108,9 @@ async def test_a_team_that_cannot_push_has_outsiders(gitea: GiteaServer, user: s
     label = gitea.call("POST", f"/orgs/{name}/labels", {"name": LABEL, "color": "#336699"})
     for access, members in (("write", (WRITER, REVIEWER)), ("read", (STRANGER,))):
         units = {"repo.code": access, "repo.issues": "write", "repo.pulls": access}
-        team = gitea.call("POST", f"/orgs/{name}/teams", {"name": access, "includes_all_repositories": True, "units_map": units})
+        team = gitea.call(
+            "POST", f"/orgs/{name}/teams", {"name": access, "includes_all_repositories": True, "units_map": units}
+        )
         for member in members:
             gitea.call("PUT", f"/teams/{team['id']}/members/{member}")
     for author in (OWNER, WRITER, REVIEWER, STRANGER, REVIEWER):
@@ -114,7 +127,11 @@ async def test_a_collaborator_outside_all_teams_comments_once(gitea: GiteaServer
     name = f"acme-{secrets.token_hex(3)}"
     gitea.call("POST", "/orgs", {"username": name})
     gitea.call("POST", f"/orgs/{name}/repos", {"name": "shop"})
-    gitea.call("POST", f"/orgs/{name}/teams", {"name": "read", "includes_all_repositories": True, "units_map": {"repo.code": "read"}})
+    gitea.call(
+        "POST",
+        f"/orgs/{name}/teams",
+        {"name": "read", "includes_all_repositories": True, "units_map": {"repo.code": "read"}},
+    )
     gitea.call("PUT", f"/repos/{name}/shop/collaborators/{WRITER}", {"permission": "write"})
     gitea.call("POST", f"/repos/{name}/shop/issues", {"title": "Do it"})
     async with connect(ForgeRepository(gitea.url, name, "shop"), "gitea", gitea.tokens[WRITER]) as forge:
@@ -183,7 +200,10 @@ async def test_no_submitted_review_is_missed(hosted: HostedRepository, forge: Fo
     hosted.review(1, "REQUEST_CHANGES", "Second")
     reply_in_browser(hosted, first["id"], STRANGER)
     reviews = await forge.list_reviews(1)
-    assert [(review.body, review.verdict) for review in reviews] == [("First", "commented"), ("Second", "changes_requested")]
+    assert [(review.body, review.verdict) for review in reviews] == [
+        ("First", "commented"),
+        ("Second", "changes_requested"),
+    ]
     comment, reply = reviews[0].comments
     assert (comment.path, comment.line, comment.author.role) == ("list", 1, "writer")
     assert (reply.thread, reply.author.role) == (comment.thread, "outsider")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from jsonschema import ValidationError
+from jsonschema import ValidationError  # type: ignore[import-untyped]
 from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER
 from tests.support.github import TRIAGER, GitHubStandIn, token_of
 from tests.support.github_description import load_description
@@ -71,7 +71,9 @@ async def test_only_write_access_makes_a_writer(github: GitHubStandIn, forge: Fo
     assert await forge.get_issue(pull.number) is None
 
 
-async def test_withdrawn_access_is_noticed(github: GitHubStandIn, forge: Forge, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_withdrawn_access_is_noticed(
+    github: GitHubStandIn, forge: Forge, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A former writer is an outsider once the cached role has expired."""
     github.call("POST", "/issues", title="Do it", labels=[LABEL], by=REVIEWER)
     await forge.list_issues(LABEL)
@@ -88,7 +90,9 @@ async def test_withdrawn_access_is_noticed(github: GitHubStandIn, forge: Forge, 
         ({"login": WRITER}, ForgeAuthor(REVIEWER, "writer")),
     ],
 )
-async def test_a_title_counts_as_its_editors_text(github: GitHubStandIn, forge: Forge, actor: object, author: ForgeAuthor) -> None:
+async def test_a_title_counts_as_its_editors_text(
+    github: GitHubStandIn, forge: Forge, actor: object, author: ForgeAuthor
+) -> None:
     """A writer's issue stays a writer's after a rename only if a writer renamed it."""
     number = github.call("POST", "/issues", title="Old", by=REVIEWER)["number"]
     await forge.get_issue(number)
@@ -116,7 +120,9 @@ async def test_lost_access_is_not_a_deleted_issue(github: GitHubStandIn, forge: 
         await forge.get_issue(1)
 
 
-async def test_a_page_behind_an_unchanged_one_is_read(github: GitHubStandIn, forge: Forge, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_page_behind_an_unchanged_one_is_read(
+    github: GitHubStandIn, forge: Forge, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A comment that begins a new page is found, although the first page costs no quota."""
     monkeypatch.setattr(github_client, "PAGE_SIZE", 2)
     github.call("POST", "/issues", title="Do it")
@@ -199,7 +205,9 @@ async def test_a_reply_shares_its_thread(github: GitHubStandIn, forge: Forge) ->
         ([run(2, "failure", head_repository={"id": 99}), run(1, "success")], "passed"),
     ],
 )
-async def test_the_newest_run_of_each_workflow_counts(github: GitHubStandIn, forge: Forge, runs: Any, state: str) -> None:
+async def test_the_newest_run_of_each_workflow_counts(
+    github: GitHubStandIn, forge: Forge, runs: Any, state: str
+) -> None:
     """Superseded and cancelled runs are not red, and no CI is not green."""
     github.reply("GET /actions/runs", {"workflow_runs": runs})
     github.reply("GET /actions/runs/1/jobs", {"jobs": []})

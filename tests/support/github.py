@@ -80,7 +80,11 @@ class GitHubStandIn:
         self.commit = self.call("GET", "/branches/main")["commit"]["sha"]
         self.call("POST", "/labels", name=LABEL, color="336699")
         # The emulator reports a permission by the name that granted it. GitHub has other names.
-        for user, granted, reported in ((WRITER, "push", "write"), (REVIEWER, "push", "write"), (TRIAGER, "triage", "read")):
+        for user, granted, reported in (
+            (WRITER, "push", "write"),
+            (REVIEWER, "push", "write"),
+            (TRIAGER, "triage", "read"),
+        ):
             self.call("PUT", f"/collaborators/{user}", permission=granted)
             self.reply(f"GET /collaborators/{user}/permission", {"permission": reported})
 

@@ -21,7 +21,7 @@ def withhold_tokens() -> None:
         address = getenv(name.encode())
         # /proc/PID/environ and `ps e` show the memory that the process started with, even after a variable is unset.
         if address:
-            ctypes.memset(address, 0, len(ctypes.string_at(address)))
+            ctypes.memset(address, ord("*"), len(ctypes.string_at(address)))
         _withheld[name] = os.environ.pop(name)
 
 

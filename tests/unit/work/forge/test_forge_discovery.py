@@ -59,7 +59,9 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("http://[::1]:3000/acme/shop.git", {}, "[::1]:3000", "GITEA_TOKEN"),
     ],
 )
-async def test_a_remote_gets_its_hosts_token(shop: Path, url: str, variables: dict[str, str], host: str, token: str) -> None:
+async def test_a_remote_gets_its_hosts_token(
+    shop: Path, url: str, variables: dict[str, str], host: str, token: str
+) -> None:
     """All spellings of a remote have the same key."""
     git(shop, "config", "remote.origin.url", url)
     with patch.dict(os.environ, variables):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import ssl
 import subprocess
@@ -56,7 +57,9 @@ async def read_error(forge: Forge) -> ForgeError:
         (WebReply(b"<html>", 429, {"Retry-After": "9" * 400}), [http.PAUSE_MAX_S]),
     ],
 )
-async def test_nothing_is_sent_during_a_rate_limit(web: ScriptedWebServer, monkeypatch: pytest.MonkeyPatch, reply: WebReply, pauses_s: list[float]) -> None:
+async def test_nothing_is_sent_during_a_rate_limit(
+    web: ScriptedWebServer, monkeypatch: pytest.MonkeyPatch, reply: WebReply, pauses_s: list[float]
+) -> None:
     """The pause lasts as long as the forge requests, by the forge's clock."""
     now = 1e9
     monkeypatch.setattr(http, "time", lambda: now)
@@ -87,7 +90,14 @@ async def test_nothing_is_sent_during_a_rate_limit(web: ScriptedWebServer, monke
         (WebReply(status=307, headers={"Location": "https://elsewhere.invalid/"}), False),
     ],
 )
-async def test_a_bad_reply_is_one_line_without_the_token(web: ScriptedWebServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, reply: WebReply, is_temporary: bool) -> None:
+async def test_a_bad_reply_is_one_line_without_the_token(
+    web: ScriptedWebServer,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    reply: WebReply,
+    *,
+    is_temporary: bool,
+) -> None:
     """No cut or invalid reply counts as a list, and neither the error nor a debug log has the token."""
     monkeypatch.setattr(transport, "REPLY_BYTES_MAX", 100_000)
     caplog.set_level(logging.DEBUG)
@@ -138,11 +148,15 @@ async def test_plain_http_is_only_for_this_machine(site: str) -> None:
         assert "without encryption" in str(await read_error(forge))
 
 
-async def test_a_proxy_and_a_private_authority_work(web: ScriptedWebServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_proxy_and_a_private_authority_work(
+    web: ScriptedWebServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each edition of GitHub is reached at its own address, once its certificate is trusted."""
     options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out ca -subj /CN=test -addext"
     names = "subjectAltName=DNS:api.github.com,DNS:api.acme.ghe.com,DNS:git.example.com"
-    subprocess.run(["openssl", *options.split(), names], cwd=tmp_path, check=True, capture_output=True)
+    await asyncio.to_thread(
+        subprocess.run, ["openssl", *options.split(), names], cwd=tmp_path, check=True, capture_output=True
+    )
     web.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     web.tls.load_cert_chain(tmp_path / "ca", tmp_path / "key")
     monkeypatch.setenv("https_proxy", web.url.replace("://", "://user:password@"))
@@ -150,7 +164,11 @@ async def test_a_proxy_and_a_private_authority_work(web: ScriptedWebServer, tmp_
     async with forge_at("https://github.com") as forge:
         assert "SSL_CERT_FILE" in str(await read_error(forge))
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca"))
-    apis = {"github.com": "api.github.com", "acme.ghe.com": "api.acme.ghe.com", "git.example.com": "git.example.com/api/v3"}
+    apis = {
+        "github.com": "api.github.com",
+        "acme.ghe.com": "api.acme.ghe.com",
+        "git.example.com": "git.example.com/api/v3",
+    }
     for host, api in apis.items():
         async with forge_at(f"https://{host}") as forge:
             await forge.list_comments(THREAD)
