@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
+from datetime import datetime
+from time import time
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 from uuid import uuid4
@@ -12,7 +14,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
 from tests.integration.work.backlog import Backlog
-from tests.support.gitea import LABEL, STRANGER, WRITER, wait_until
+from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER, wait_until
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.discovery import connect, parse_issue_url
@@ -157,12 +159,17 @@ async def test_writers_words_arrive_once(tracker: FollowedTracker, hosted: Hoste
     await worker.run_pass()
     held = await tracker.claim()
     hosted.comment(1, "EVIL", by=STRANGER)
-    hosted.comment(1, "> EVIL\n\nUse tabs <!-- EVIL -->")
+    comment = hosted.comment(1, "> EVIL\n\nUse tabs <!-- EVIL -->")
     hosted.edit(1, body="New")
     await worker.run_pass()
     await tracker.worker().run_pass()
     assert await tracker.instructions() == ["New", "Use tabs"]
     assert "EVIL" not in str(await tracker.user.call("event.list"))
+    updated_at = datetime.fromisoformat(hosted.issue(1)["updated_at"]).timestamp()
+    wait_until(lambda: time() > updated_at + 1)  # the forge's times are whole seconds
+    hosted.call("PATCH", f"/issues/comments/{comment['id']}", {"body": "Use spaces"}, by=REVIEWER)
+    await worker.run_pass()
+    assert await tracker.instructions() == ["New", "Use tabs", "Use spaces"]
     await tracker.user.call("task.complete", **held)
     hosted.comment(1, "Thanks")
     await worker.run_pass()

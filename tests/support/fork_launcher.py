@@ -24,6 +24,7 @@ SERVER_ENDED = "the fork server has ended"
 IGNORED_PREFIXES = (
     "HOME",
     "TZ",
+    "GITEA_",
     PREFIX,
     "PYTEST_",
     "COLUMNS",
