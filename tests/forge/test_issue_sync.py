@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from datetime import datetime
-from time import time
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 from uuid import uuid4
@@ -165,8 +163,6 @@ async def test_writers_words_arrive_once(tracker: FollowedTracker, hosted: Hoste
     await tracker.worker().run_pass()
     assert await tracker.instructions() == ["New", "Use tabs"]
     assert "EVIL" not in str(await tracker.user.call("event.list"))
-    updated_at = datetime.fromisoformat(hosted.issue(1)["updated_at"]).timestamp()
-    wait_until(lambda: time() > updated_at + 1)  # the forge's times are whole seconds
     hosted.call("PATCH", f"/issues/comments/{comment['id']}", {"body": "Use spaces"}, by=REVIEWER)
     await worker.run_pass()
     assert await tracker.instructions() == ["New", "Use tabs", "Use spaces"]

@@ -33,7 +33,8 @@ async def user(shared: Server) -> AsyncIterator[AsyncClient]:
 async def send(client: AsyncClient, number: int = 1, **fields: Any) -> Any:
     """Import a writer's issue."""
     issue = {"repository": SHOP, "url": f"https://{SHOP}", "title": "Fix it", "author": "ada", "isFromWriter": True}
-    return await client.call("issue.import", number=number, **issue | fields)
+    params: dict[str, Any] = {**issue, **fields}
+    return await client.call("issue.import", number=number, **params)
 
 
 async def close(client: AsyncClient, number: int = 1, **fields: Any) -> Any:

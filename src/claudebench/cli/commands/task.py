@@ -98,7 +98,7 @@ class FileOrUrl(click.File):
 @with_creating_client
 @click.option("--json", "as_json", is_flag=True, help="Print the task of each item as JSON.")
 def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> None:
-    """Create a task for each open item of a Markdown list, or for an issue. A second run adds only new items.
+    """Create tasks from a Markdown list or an issue. A second run adds only new, open items.
 
     In an item, (after: 3), (after: Add the parser) or (after: t-7) names what must be completed first. The text
     above a list is added to each of its tasks. Checked items, and those below a heading such as Done, are left out.

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from claudebench.work.issues.model import IssueRecord, IssueState
     from claudebench.work.merge_queue.records import ServerCall
 
-REREADS_MAX = 10  # in one pass, of issues that are in no list and must be polled one by one
+REREADS_MAX = 10  # in one pass, of issues that must be polled one by one
 ASKING_MAX = 1_000
 WITHDRAWALS = {"closed": "is closed", "unlabelled": "has lost its label", "deleted": "was deleted or moved"}
 
@@ -80,6 +80,7 @@ class IssueSync:
             ForgeError: the label is unknown, or the forge cannot be used at all.
         """
         known = await self._begin_pass()
+        self._expire_oldest(known)
         for record in list(known.records.values()):
             if record.number not in known.listed and record.member == known.member:
                 with self._isolating(record.number):
@@ -104,9 +105,17 @@ class IssueSync:
         for task_id, record in (await find_issues(self._call, list(tasks))).items():
             if record.repository == repository:
                 asking[record.number].append(tasks[task_id])
+        return IssuePass(caller["member"], records, listed, asking)
+
+    def _expire_oldest(self, known: IssuePass) -> None:
+        """Make this pass read again some of the issues whose changes the list does not show."""
         for number in list(self._unlisted)[:REREADS_MAX]:
             del self._unlisted[number]
-        return IssuePass(caller["member"], records, listed, asking)
+        # On Gitea, editing a comment does not change its issue.
+        running = {number for number, record in known.records.items() if record.task_status == "in_progress"}
+        commented = [number for number, (issue, _) in self._synced.items() if issue.comment_count and number in running]
+        for number in commented[:REREADS_MAX]:
+            del self._synced[number]
 
     def _forget_others(self, known: IssuePass) -> None:
         current = known.records.keys() | known.listed.keys()

@@ -77,6 +77,8 @@ def without_quotes(markdown: str) -> str:
 
 def find_dependencies(markdown: str) -> list[int]:
     """Return the issue numbers after `Depends on` and `Blocked by`, except in code, quotations and hidden text."""
+    if not DEPENDENCY_PHRASE.search(markdown[:BODY_LENGTH_MAX]):  # saves parsing most issues
+        return []
     blocks = _split_blocks(visible_text(markdown), (*CODE_BLOCKS, "blockquote_open"))
     prose = "\n".join(text for is_excluded, text in blocks if not is_excluded)
     references = " ".join(DEPENDENCY_PHRASE.findall(re.sub(r"`[^`\n]*`", "``", prose)))

@@ -307,7 +307,7 @@ class ProgramRunner:
         if ending.code:
             raise _describe_failure(job, program, ending)
 
-    async def call(self, method: str, **params: Any) -> Any:
+    async def call(self, method: str, /, **params: Any) -> Any:
         """Call a command about a task, as `call_until_answered` does.
 
         Raises:
