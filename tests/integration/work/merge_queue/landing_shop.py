@@ -72,6 +72,7 @@ class Shop:
         self.path = checkout.top
         self.checks: list[str] = []  # the description of each check that has run
         self.checked_commits: list[str] = []
+        self.check_turn = asyncio.Lock()
         self.announcements: list[str] = []
         self.during_checks: list[Callable[[], object]] = []  # one action, which may be async, for each next check
         self.flaky_failures = 0  # this many of the next checks fail
