@@ -13,7 +13,7 @@ from claudebench.guard.model import CONFINED
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
-    from claudebench.testing import RawClient
+    from claudebench.testing import RawClient, Server
 
 # It claims to be in the checkout, so only the worker's record can reveal its worktree.
 OBEDIENT_AGENT = """
@@ -71,3 +71,18 @@ async def test_a_session_keeps_its_worktree(asking: RawClient) -> None:
     assert await is_confined("agent", "/srv/shop")
     assert not await is_confined("agent", path, task=None)  # the user has taken the conversation over
     assert not await is_confined("plain worker", "/srv/shop")
+
+
+async def test_an_issues_agent_cannot_fetch_the_issue(shared: Server, asking: RawClient) -> None:
+    """The agent of a task that the user has typed can, because it has no other source."""
+    issue = {"repository": "github.com/ada/shop", "number": 3, "url": "https://github.com/ada/shop/issues/3"}
+    async with shared.client(workspace=asking.path.split("/")[2], token=shared.operator_token) as user:
+        await user.call("issue.import", **issue, title="Fix it", author="ada", isFromWriter=True, isPinned=True)
+    await asking.call("task.create", text="Fix issue 3")
+    worktree = {"path": "/w/t", "branch": "b", "checkout": "/shop", "gitDir": "/git", "home": "/a", "epoch": "0"}
+    call = {"tool": "Bash", "params": {"command": f"gh issue view {issue['url']}"}, "cwd": "/w/t"}
+
+    for task_id, rule in (("t-1", CONFINED), ("t-2", None)):
+        await asking.call("task.update", id=task_id, updates={"metadata": {"worktree": worktree}})
+        reply = await asking.call("hook.pre_tool", sessionId=task_id, workerTask=task_id, **call)
+        assert reply.get("ruleId") == rule

@@ -55,7 +55,8 @@ class SessionWorktrees:
             return self._by_session[key]
         started_in = _infer_from_directory(request.cwd or "", task_id)
         try:
-            recorded = await _read_from_task(task_id, context)
+            async with asyncio.timeout(READ_WITHIN_S):
+                recorded = await _read_from_task(task_id, context)
         except (ClaudeBenchError, TimeoutError):
             if started_in:
                 return started_in
@@ -74,15 +75,22 @@ class SessionWorktrees:
 async def _read_from_task(task_id: str, context: Context) -> TaskWorktree | None:
     """Return the worktree of the task's current attempt, if it has one."""
     try:
-        async with asyncio.timeout(READ_WITHIN_S):
-            task = await context.call("task.get", id=task_id)
+        task = await context.call("task.get", id=task_id)
         recorded = msgspec.convert(msgspec.json.decode(task.metadata).get("worktree"), RecordedWorktree)
     except (NotFound, msgspec.ValidationError):
         return None
     if recorded.epoch != str(task.epoch):
         return None
     shared = (*_folders_around(recorded.path), recorded.checkout, recorded.git_dir)
-    return TaskWorktree(recorded.path, recorded.branch, shared, recorded.home)
+    return TaskWorktree(recorded.path, recorded.branch, shared, recorded.home, await _find_repository(task_id, context))
+
+
+async def _find_repository(task_id: str, context: Context) -> str:
+    """Return the `owner/name` of the task's issue or pull request, or '' if it has neither."""
+    records = list((await context.call("issue.list", taskIds=[task_id])).issues.values())
+    if not records:
+        records = (await context.call("pull_request.list", ids=[task_id])).pull_requests
+    return "/".join(records[0].repository.split("/")[-2:]) if records else ""
 
 
 def _infer_from_directory(directory: str, task_id: str) -> TaskWorktree | None:
