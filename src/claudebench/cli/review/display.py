@@ -30,7 +30,7 @@ Line = tuple[str, str]
 LINE_MAX = 400  # characters
 OUTPUT_LINES = 20  # shown from the end of the check output
 PASSED_OUTPUT_LINES = 3
-HEALTHY_GROUPS = ("landed", "no task", "elsewhere")
+HEALTHY_GROUPS = ("landed", "pull request", "no task", "elsewhere")
 REVIEW_COMMANDS = ("review --web", "review -i", "review --diff", "review merge")
 KINDS_BY_SIGN = {sign: kind for kind, sign in SIGNS.items()}
 COLOURS = {"title": "1;7", "file": "1", "header": "2", "hunk": "36", "added": "32", "deleted": "31", "warning": "33"}
@@ -73,6 +73,8 @@ def _summarise(overview: ReviewOverview) -> Iterator[Line]:
     yield "file", " · ".join(headline.values()) or "Nothing waits for review."
     for reason in overview.pauses:
         yield "warning", f"paused: {_indent(reason).lstrip()}"
+    if overview.unattended:
+        yield "warning", overview.unattended
     for item in overview.tasks:
         if _has_row(item):
             yield from _summarise_task(item)
@@ -90,7 +92,9 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     for warning in change.warnings:
         yield "warning", f"       ! {shorten(warning)}"
     yield from _describe_merge_request(item)
-    details = [item.detail] if item.detail else []
+    details = [link.describe() for link in item.links]
+    if item.detail:
+        details.append(item.detail)
     check_error = last_line(change.check.output)
     if item.group == "check failed" and check_error not in item.detail:
         details.append(check_error)
@@ -147,6 +151,8 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
     yield "title", _title(item)
     if change.agent:
         yield "same", f"       written by {shorten(change.agent)}"
+    for link in item.links:
+        yield "same", f"       {shorten(link.describe())}"
     yield from _describe_merge_request(item)
     for warning in change.warnings:
         yield "warning", f"! {output.format_cell(warning)}"
@@ -234,7 +240,11 @@ def _title(item: ReviewItem) -> str:
     title = f"{item.id:<5}  {label:<15}  {shorten(item.text)}  {item.size}".rstrip()
     if item.revision > 1:
         title += f"  revision {item.revision}"
-    if item.group in {"landed", "no task", "session"} and item.change and item.change.check.state == "unchecked":
+    if (
+        item.group in {"landed", "pull request", "no task", "session"}
+        and item.change
+        and item.change.check.state == "unchecked"
+    ):
         title += "  unchecked"
     if usage := describe_usage(item.usage):
         title += f"  {usage}"

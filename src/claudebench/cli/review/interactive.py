@@ -10,9 +10,11 @@ import click
 
 from claudebench.cli import output
 from claudebench.cli.caller import current_user_name
+from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.review import display, git_programs, results
 from claudebench.cli.review.comments import RejectionDraft
 from claudebench.errors import ClaudeBenchError, Conflict
+from claudebench.work.issues.model import OUTSIDER
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
 
@@ -94,7 +96,13 @@ class InteractiveReview:
 
     def step_through(self, name: str | None) -> None:
         """Ask about one change, or about all that are not approved. Then offer to merge the approved ones."""
-        names = [name] if name else [item.id for item in self._list_mergeable() if not item.approved_by]
+        items = overview.list_items(self._client, self._review.read_series())
+        issues = [item.id for item in items if item.group == OUTSIDER and name in {None, item.id}]
+        for task_id in issues:
+            ask_for_approval(self._client, task_id)
+        if name in issues:
+            return
+        names = [name] if name else [item.id for item in items if item.awaits_merge and not item.approved_by]
         if not names:
             output.print_text("No change waits for review.")
         index = 0
@@ -104,9 +112,6 @@ class InteractiveReview:
                 break
             index = max(index + move, 0)
         self._offer_merge()
-
-    def _list_mergeable(self) -> list[ReviewItem]:
-        return overview.list_mergeable(self._client, self._review.read_series())
 
     def _read(self, name: str) -> ShownChange:
         series = self._review.read_series()
@@ -204,7 +209,8 @@ class InteractiveReview:
 
     def _offer_merge(self) -> None:
         series = self._review.read_series()
-        approved = [item.id for item in overview.list_mergeable(self._client, series) if item.approved_by]
+        items = overview.list_items(self._client, series)
+        approved = [item.id for item in items if item.is_mergeable and item.approved_by]
         if not approved:
             return
         preview = self._run(decisions.preview_merge(self._client, series, approved))

@@ -10,6 +10,7 @@ from claudebench.errors import count_noun
 from claudebench.work.change import ChangeState, LineComment
 from claudebench.work.model import LANDED, list_names
 from claudebench.work.review.decisions import list_affected
+from claudebench.work.review.forge_links import PULL_REQUESTS_COMMAND
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,7 +33,8 @@ def describe_allowance(allowance: ReviewAllowance) -> Iterator[str]:
     if allowance.is_taken_over:
         yield with_workspace(f"To land it, type: claudebench task takeover {allowance.id} --submit")
     else:
-        yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: claudebench work")
+        command = PULL_REQUESTS_COMMAND if allowance.is_for_pull_request else "claudebench work"
+        yield with_workspace(f"{allowance.id} is back in the queue. If no worker is running, type: {command}")
 
 
 def describe_draft(reason: str, comments: list[LineComment]) -> Iterator[str]:
@@ -62,6 +64,9 @@ def describe_rejection(rejection: ReviewRejection) -> Iterator[str]:
 
 def warn_of_drop(preview: DropPreview) -> Iterator[str]:
     """Yield what a drop would do to other work."""
+    pull_request = preview.pull_request
+    if pull_request and pull_request.number and pull_request.task_id == preview.change.name:
+        yield f"its pull request #{pull_request.number} would be closed"
     yield from _describe_evictions(preview.evictions, is_preview=True)
     for task in preview.dependents:
         yield f"{task.id} depends on it, and would wait for your decision: {shorten(task.text)}"
@@ -72,6 +77,8 @@ def describe_drop(drop: ReviewDrop) -> Iterator[str]:
     outcome = "is closed, and your branch stays as it is" if drop.only_closed else "is dropped"
     saved = f" · its work is saved on {drop.branch}" if drop.branch else ""
     yield f"{drop.id} {outcome}{saved}"
+    if drop.pull_request and drop.pull_request.number:
+        yield f"The forge can still merge it until `{PULL_REQUESTS_COMMAND}` closes #{drop.pull_request.number}."
     yield from _describe_evictions(drop.evictions)
     for task in drop.dependents:
         yield f"{task.id} depends on it, and waits for your decision: {shorten(task.text)}"

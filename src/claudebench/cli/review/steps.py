@@ -13,6 +13,7 @@ from click.exceptions import Exit
 
 from claudebench.cli import output
 from claudebench.cli.caller import current_user_name
+from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.output import streams
 from claudebench.cli.output.errors import CONFLICT
 from claudebench.cli.review import display, results
@@ -92,20 +93,28 @@ class TerminalReview:
             detailed = found.tasks
         else:
             found = self.run(overview.read_all(self.client, series, with_diffs=with_diffs))
-            detailed = [item for item in found.tasks if with_diffs and item.is_mergeable]
+            detailed = [item for item in found.tasks if with_diffs and item.awaits_merge]
         if problem and any(item.is_mergeable for item in found.tasks):
             output.print_note(f"this is not compared with git: {problem}")
         if self._json:
             display.print_json(found)
         elif name or with_diffs:
             display.print_changes(detailed, with_passed_output=bool(name))
+            if found.unattended:
+                output.print_note(found.unattended)
         else:
             display.print_summary(found, self.client.workspace)
         if series:
             self.run(overview.mark_shown(series, detailed))
 
     def allow(self, name: str, *, yes: bool) -> None:
-        """Show the findings that have stopped a change, and allow them."""
+        """Show the findings that have stopped a change, or an outsider's issue, and allow that."""
+        if self.run(decisions.has_unapproved_issue(self.client, name)):
+            if yes or self._json:
+                raise Conflict("An outsider's text must be read before it is allowed. Leave out --yes and --json.")
+            if not ask_for_approval(self.client, name):
+                raise Conflict("Nothing was allowed.")
+            return
         allowance = decisions.preview_allow(self.client, name)
         if not yes:
             findings = [str(finding) for finding in allowance.findings]
@@ -146,6 +155,8 @@ class TerminalReview:
             question = f"Merge {list_names(chosen)} into {series.queue.project.target}?"
             _confirm(list(results.warn_of_merge(preview)), question, "Nothing was merged")
         self.carry_out_merge(series, preview)
+        if not chosen and any(item.is_for_pull_request for item in overview.list_items(self.client, series)):
+            output.print_note("pull requests are merged on the forge; to list them, type: claudebench review")
 
     def carry_out_merge(self, series: ReviewedSeries, preview: decisions.MergePreview) -> None:
         announce_sandbox(series.queue)

@@ -18,6 +18,7 @@ from claudebench.cli.review.steps import announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.errors import ClaudeBenchError
 from claudebench.machine.workspace import as_exact
+from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
 from claudebench.work.review.repository import find_change, open_queue, read_reviewed_series
 from claudebench.work.revisions import RejectionReviser
@@ -100,7 +101,7 @@ async def _follow_events(queue: MergeQueue, reviser: RejectionReviser, after: st
     async with aclosing(queue.client.events("change.rejected", *RESULTS, after=after)) as events:
         async for event in events:
             change = event.payload
-            if change["series"] != queue.records.series:
+            if change["series"] != queue.records.series and not is_pull_series(change["series"]):
                 continue
             if event.type == "change.rejected":
                 reviser.rejected.put_nowait(change["id"])

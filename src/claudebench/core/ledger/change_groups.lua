@@ -1,10 +1,11 @@
 -- change_groups: counts the open changes by user and stage. `ChangeStage` in work/review/waiting.py lists the stages.
--- uses  task changes
+-- uses  task changes pull_requests
 -- KEYS  openchanges
 local GROUPED_CHANGES_MAX = 1000 -- as many as the review page lists
 local NAMED_CHANGES_MAX = 4
 
 local function landed_stage(c)
+  if is_pull_series(c.series) then return 'pull_request' end
   if c.is_unpushed then return nil end
   if (c.merge_requested_by or '') ~= '' then return 'merge_requested' end
   if (c.merge_problem or '') ~= '' then return 'merge_failed' end

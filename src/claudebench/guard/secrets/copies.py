@@ -24,6 +24,7 @@ T = TypeVar("T")
 # These have rules of their own: a mask never hides a command, and the operator reads the whole URL of a webhook.
 MASKED_ALREADY = frozenset({"hook.decided", "approval.requested", "approval.list", "webhook.get", "webhook.list"})
 MASKED_ALREADY |= {"command.list", "rpc.discover"}  # they have no data, and the schema of a field `token` is no secret
+MASKED_ALREADY |= {"issue.get_text"}  # a mask could hide instructions from the user who approves the text
 _MIXED = "|".join(map(r"[\w+/-]*".join, permutations(("[a-z]", "[A-Z]", r"\d"))))  # a word that may be random
 _PROGRAMS = "|".join([*PROGRAMS, *(line.split()[0] for line in READ_FROM_STDIN)])
 # A quick filter for JSON text: without a match, the slower search for secrets is skipped.

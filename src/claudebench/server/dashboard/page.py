@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import time
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from claudebench.identity import Identity, Role
     from claudebench.server.app import App
     from claudebench.undo.model import SavedCall
+    from claudebench.work.merge_queue.records import ServerCall
 
 
 class NavigationEntry(NamedTuple):
@@ -126,6 +128,15 @@ class PageRequest:
         caller = Caller(workspace or self.workspace or self.app.resolve_workspace("", self.identity), self.identity)
         result = (await self.app.dispatcher.dispatch(command, encode_json(params), caller)).result
         return await mask_copy(result, command)
+
+    def reader(self, workspace: str) -> ServerCall:
+        """Return `read` in the form of a client's `call`, for code that the command line shares."""
+
+        async def call(command: str, /, **params: Any) -> Any:
+            given = {name: value for name, value in params.items() if value is not None}
+            return json.loads(encode_json(await self.read(command, workspace, **given)))
+
+        return call
 
     async def read_all(self, command: str, **params: Any) -> Any:
         """Return the result of a command with the parameter `allWorkspaces`, for the workspaces of the page.

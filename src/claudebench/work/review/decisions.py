@@ -12,11 +12,14 @@ import msgspec
 from claudebench.errors import ClaudeBenchError, Conflict, InvalidParams
 from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, LineComment, ScreeningFinding
 from claudebench.work.git import GitError
+from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult, is_taken_over
+from claudebench.work.pull_requests.model import PullRequestRecord, is_pull_series
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.items import UNFINISHED, read_item
-from claudebench.work.review.repository import digest_from_git, find_change, list_tasks
+from claudebench.work.review.repository import as_server_call, digest_from_git, find_change, list_tasks
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
@@ -68,6 +71,7 @@ class DropPreview(NamedTuple):
     evictions: list[AffectedChange]
     dependents: list[DependentTask]
     only_closes: bool
+    pull_request: PullRequestRecord | None = None
 
 
 class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
@@ -78,6 +82,7 @@ class ReviewDrop(msgspec.Struct, rename="camel", kw_only=True):
     only_closed: bool
     dependents: list[DependentTask]
     evictions: list[AffectedChange] = []
+    pull_request: PullRequestRecord | msgspec.UnsetType = msgspec.UNSET
     problem: str = ""
 
 
@@ -114,6 +119,16 @@ class ReviewAllowance(msgspec.Struct, rename="camel", omit_defaults=True):
     id: str
     findings: list[ScreeningFinding]
     is_taken_over: bool = False
+    is_for_pull_request: bool = False
+
+
+async def has_unapproved_issue(client: Client, name: str) -> bool:
+    """Return whether the next thing to allow for a task is an outsider's text."""
+    change = find_change(client, None, name)
+    if not change.task or (change.record and change.record.findings):
+        return False
+    issue = await find_issue(as_server_call(client), change.name)
+    return issue is not None and issue.has_unapproved_text
 
 
 def preview_allow(client: Client, name: str) -> ReviewAllowance:
@@ -121,7 +136,9 @@ def preview_allow(client: Client, name: str) -> ReviewAllowance:
     change = find_change(client, None, name)
     if not change.record or not change.record.findings:
         raise Conflict(f"{change.name} has nothing to allow; to see its state, type: claudebench review {change.name}")
-    return ReviewAllowance(change.name, change.record.findings, is_taken_over(change.task or {}))
+    return ReviewAllowance(
+        change.name, change.record.findings, is_taken_over(change.task or {}), is_pull_series(change.record.series)
+    )
 
 
 def allow(client: Client, allowance: ReviewAllowance) -> None:
@@ -201,8 +218,16 @@ async def preview_drop(client: Client, series: ReviewedSeries, name: str) -> Dro
     only_closes = record.state is ChangeState.PROBABLY_MERGED or (is_dropped and record.merged_revision > 0)
     if only_closes or is_dropped:
         return DropPreview(change, evictions=[], dependents=[], only_closes=only_closes)
+    if is_pull_series(record.series):
+        return await _preview_pull_request_drop(client, change, record.series)
     evictions = await series.queue.foresee_drop(series.view, [change.id])
     return DropPreview(change, list_affected(evictions), _find_dependents(client, change.name), only_closes=False)
+
+
+async def _preview_pull_request_drop(client: Client, change: NamedChange, series_name: str) -> DropPreview:
+    pull_request = await PullRequestRecords(as_server_call(client)).find(series_name)
+    dependents = _find_dependents(client, change.name)
+    return DropPreview(change, evictions=[], dependents=dependents, only_closes=False, pull_request=pull_request)
 
 
 async def drop(
@@ -223,6 +248,7 @@ async def drop(
         branch=msgspec.convert(reply, ChangeRecord).saved_branch,
         only_closed=preview.only_closes,
         dependents=preview.dependents,
+        pull_request=preview.pull_request or msgspec.UNSET,
     )
     if not result.branch and change.task:  # work that has not landed stays on its worktree's branch
         result.branch = read_item(change.task).branch
@@ -356,6 +382,8 @@ def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
         return "is already merged"
     if record and record.state is ChangeState.DROPPED:
         return "was dropped"
+    if record and is_pull_series(record.series):
+        return f"is merged through its pull request. `claudebench review {change.name}` has the link"
     if record and record.saved_branch:
         return f"has left the series. `claudebench review {change.name}` shows why"
     if record and record.is_in_series:

@@ -11,16 +11,22 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypeVar
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.errors import count_noun
-from claudebench.work.change import ChangeRecord, ChangeState, describe_progress
+from claudebench.work.change import ONLY_LINE_COMMENTS, ChangeRecord, ChangeState, describe_progress
+from claudebench.work.issues.model import ISSUE_LABEL, IssueRecord
+from claudebench.work.issues.records import find_issues
 from claudebench.work.model import LANDED, CheckResult, CodeChange, FileChange
+from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.diff.parser import parse_diff
+from claudebench.work.review.forge_links import ForgeLink, link_issue, link_pull_request
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
+    from claudebench.work.merge_queue.records import ServerCall
     from claudebench.work.review.diff.model import PatchFile
 
 T = TypeVar("T")
@@ -35,6 +41,7 @@ class GroupTitle(NamedTuple):
 
 GROUPS = {
     "landed": GroupTitle(f"landed on {LANDED}", f"landed on {LANDED}"),
+    "pull request": GroupTitle("in pull request", "in pull requests"),
     "no task": GroupTitle("without a task", "without a task"),
     "merged anyway": GroupTitle("merged anyway", "merged anyway"),
     "probably merged": GroupTitle("probably merged", "probably merged"),
@@ -67,6 +74,7 @@ TAKEOVER = "task takeover {id}"
 ANSWER = 'task answer {id} "ANSWER"'
 COMMANDS = {
     "landed": [REJECT, DROP],
+    "pull request": [REJECT, DROP],
     "no task": [DROP],
     "merged anyway": [DROP, REJECT],
     "probably merged": [DROP, REJECT, RETRY],
@@ -114,6 +122,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         notes: further facts about the change, such as the branch on which it is saved.
         branch: the worktree's branch.
         usage: the task's row of `usage.list`.
+        may_have_issue: whether the task's issue is worth looking up. `add_forge_records` does that.
     """
 
     id: str = ""
@@ -138,6 +147,28 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     worktree: str = ""
     branch: str = ""
     usage: dict[str, Any] = {}
+    series: str = ""
+    may_have_issue: bool = False
+    issue: IssueRecord | UnsetType = UNSET
+    pull_request: PullRequestRecord | UnsetType = UNSET
+
+    @property
+    def is_for_pull_request(self) -> bool:
+        """Whether the change is merged on the forge, and never here."""
+        return is_pull_series(self.series)
+
+    @property
+    def awaits_merge(self) -> bool:
+        """Whether the change is finished and waits for a merge, here or on the forge."""
+        return self.is_mergeable or self.group == "pull request"
+
+    @property
+    def links(self) -> list[ForgeLink]:
+        """The task's issue and pull request, if it has them."""
+        links = [link_issue(self.issue)] if self.issue else []
+        if self.pull_request:
+            links.append(link_pull_request(self.pull_request))
+        return links
 
     @property
     def order(self) -> tuple[int, int]:
@@ -203,6 +234,16 @@ def read_item(task: dict[str, Any] | None, record: ChangeRecord | None = None) -
     return item
 
 
+async def add_forge_records(call: ServerCall, items: Sequence[ReviewItem]) -> None:
+    """Give one workspace's items their issues and pull requests."""
+    issues = await find_issues(call, [item.id for item in items if item.may_have_issue])
+    series = sorted({item.series for item in items if item.is_for_pull_request})
+    pull_requests = {record.series: record for record in await PullRequestRecords(call).find_many(series)}
+    for item in items:
+        item.issue = issues.get(item.id, UNSET)
+        item.pull_request = pull_requests.get(item.series, UNSET)
+
+
 def _read_task(task: dict[str, Any]) -> ReviewItem:
     """Return a task's item, in the group that it has apart from its change."""
     metadata = task["metadata"]
@@ -218,9 +259,11 @@ def _read_task(task: dict[str, Any]) -> ReviewItem:
         change=_convert(metadata.get("change"), CodeChange),  # earlier versions stored it there
         worktree=worktree.get("path", ""),
         branch=worktree.get("branch", ""),
+        may_have_issue=ISSUE_LABEL in task.get("labels", ()) or bool(task.get("parentId") or task.get("question")),
     )
+    has_landed = result.branch == LANDED or result.branch.startswith(PULL_BRANCH_PREFIX)
     is_recent = status == "completed" and datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < RECENT
-    if status == "completed" and result.commit and result.branch == LANDED:
+    if status == "completed" and result.commit and has_landed:
         item.commit = result.commit
         item.change = item.change or _change_of(result)
         item.group = "kept" if item.worktree and is_recent else ""
@@ -254,7 +297,8 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     item.state = record.state
     item.revision = record.landed_revision
     item.commit = record.commits[-1] if record.commits else item.commit
-    item.is_mergeable = record.is_in_series and record.accepts(record.landed_revision) and not record.is_unpushed
+    item.series = record.series
+    item.is_mergeable = _is_accepted(record) and not record.is_unpushed and not item.is_for_pull_request
     item.digest = record.digest
     item.rejected_revision = record.rejected_revision
     if item.is_mergeable:
@@ -266,7 +310,7 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
         record.details.check = item.change.check
         record.details.agent = item.change.agent
     item.change = record.details or item.change
-    item.saved_branch = record.saved_branch
+    item.saved_branch = "" if item.is_for_pull_request else record.saved_branch
     group = _group_change(item, record)
     if group and item.group in {"", "open", "kept", "missing"}:
         item.group = group
@@ -280,12 +324,16 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
     ]
 
 
+def _is_accepted(record: ChangeRecord) -> bool:
+    return record.is_in_series and record.accepts(record.landed_revision)
+
+
 def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
     """Return the group for a change, or ''. States such as `queued` play no part, as they outlast a killed worker."""
     if item.is_mergeable:
         return "landed" if item.status else "no task"
-    if record.is_unpushed and record.is_in_series and record.accepts(record.landed_revision):
-        return "unpushed"
+    if _is_accepted(record):
+        return "pull request" if item.is_for_pull_request else "unpushed"
     if record.state is ChangeState.DROPPED:
         return "merged anyway" if record.merged_revision else ""
     is_unfinished = item.status in UNFINISHED
@@ -300,7 +348,10 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on a change: why it is in its state, and where it is."""
     if not item.status:
         yield "it belongs to no task"
-    if record.state is ChangeState.REJECTED and record.reason != "taken over":
+    is_sent_back = record.state is ChangeState.REJECTED and record.reason != "taken over"
+    if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
+        yield f"it was sent back: {record.reason or ONLY_LINE_COMMENTS}"
+    elif is_sent_back:
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
         yield f"it {record.reason}"
@@ -313,8 +364,8 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield "the target branch has the rejected revision"
     if item.is_mergeable and item.group not in {"landed", "no task"}:
         yield "its change has landed, and can be merged"
-    if record.saved_branch:
-        yield f"it is saved on {record.saved_branch}"
+    if item.saved_branch:
+        yield f"it is saved on {item.saved_branch}"
 
 
 def _describe_findings(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:

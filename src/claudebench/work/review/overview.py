@@ -23,8 +23,16 @@ from claudebench.work.merge_queue.view import SeriesChange
 from claudebench.work.model import DIFF_BYTES_MAX
 from claudebench.work.programs.budgets import TASKS_MAX
 from claudebench.work.review.diff.interdiff import interdiff
-from claudebench.work.review.items import STATUSES, ReviewItem, read_item
-from claudebench.work.review.repository import NamedChange, find_change, find_task, list_open_records, list_tasks
+from claudebench.work.review.forge_links import describe_unattended
+from claudebench.work.review.items import STATUSES, ReviewItem, add_forge_records, read_item
+from claudebench.work.review.repository import (
+    NamedChange,
+    as_server_call,
+    find_change,
+    find_task,
+    list_open_records,
+    list_tasks,
+)
 from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
@@ -43,11 +51,13 @@ class ReviewOverview(msgspec.Struct):
     Args:
         check: whether the check is known to pass on the landing branch.
         pauses: the reasons for which workers are paused.
+        unattended: a sentence if no worker looks after the pull requests.
         usage: the total usage of `tasks`, as `usage.list` returns it.
     """
 
     check: Literal["passed", "unchecked"] = "unchecked"
     pauses: list[str] = []
+    unattended: str | UnsetType = UNSET
     usage: dict[str, Any] | UnsetType = UNSET
     tasks: list[ReviewItem] = []
 
@@ -66,7 +76,7 @@ async def read_all(client: Client, series: ReviewedSeries | None, *, with_diffs:
         item = _read_local_item(series, change)
         if not item.group:
             continue
-        needs_diff = with_diffs and item.is_mergeable
+        needs_diff = with_diffs and item.awaits_merge
         if series and change.id in series.unmerged:
             in_git = series.unmerged[change.id]
             await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX if needs_diff else DIFF_BYTES_MAX)
@@ -83,6 +93,8 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     """Return one task or change with its diff, whether or not it is under review."""
     change = find_change(client, series, name)
     item = _read_local_item(series, change)
+    if item.is_for_pull_request:  # its commits are not on the landing branch
+        return await _build_overview(client, series, [item])
     in_git = await _find_commits(series, change.record) if series and change.record else None
     if series and in_git:
         await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX)
@@ -91,10 +103,10 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     return await _build_overview(client, series, [item])
 
 
-def list_mergeable(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
-    """Return the changes that can be merged, without reading their commits."""
+def list_items(client: Client, series: ReviewedSeries) -> list[ReviewItem]:
+    """Return all that is under review, without reading any commits."""
     items = [_read_local_item(series, change) for change in _list_changes(client, series)]
-    return sorted((item for item in items if item.is_mergeable), key=lambda item: item.order)
+    return sorted((item for item in items if item.group), key=lambda item: item.order)
 
 
 def compare_with_rejected(client: Client, item: ReviewItem) -> RevisionDiff | None:
@@ -209,6 +221,10 @@ def _replace_content(item: ReviewItem, in_git: CodeChange) -> None:
 async def _build_overview(client: Client, series: ReviewedSeries | None, items: list[ReviewItem]) -> ReviewOverview:
     pauses = [pause["reason"] for pause in client.call("problem.list")["pauses"]]
     overview = ReviewOverview(pauses=pauses, tasks=items)
+    call = as_server_call(client)
+    await add_forge_records(call, items)
+    pull_requests = [item.pull_request for item in items if item.pull_request]
+    overview.unattended = await describe_unattended(call, pull_requests) or UNSET
     if series and series.view.tips.landed:
         check = await series.queue.checks.find_pass(series.view.tips.landed)
         overview.check = "passed" if check and check.state == "passed" else "unchecked"

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
     from claudebench.work.merge_queue.queue import QueueReporter
+    from claudebench.work.merge_queue.records import ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
 
 PAGES_MAX = 20  # of a list; a page has at most 1 MiB
@@ -96,12 +97,16 @@ async def open_queue(directory: Path, client: Client, lock_client: AsyncClient, 
     settings = project.load(checkout.main)
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
+    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, as_server_call(client))
+
+
+def as_server_call(client: Client) -> ServerCall:
+    """Adapt the terminal's client, which alone switches to the user's token when the server requires it."""
 
     async def call(method: str, /, **params: Any) -> Any:
-        # Only this client switches to the user's token when the server requires it.
         return client.call(method, **msgspec.to_builtins(params))
 
-    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, call)
+    return call
 
 
 async def read_reviewed_series(queue: MergeQueue) -> ReviewedSeries:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -12,12 +13,16 @@ import msgspec
 from claudebench.errors import ClaudeBenchError
 from claudebench.identity import member_of
 from claudebench.work.model import TAKEN_OVER
+from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.work.review.forge_links import describe_unattended, link_pull_request
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
+from claudebench.worker.open_tasks import read_open_tasks
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.pull_requests.model import PullRequestRecord
     from claudebench.worker.job import Job
     from claudebench.worker.task_loop import TaskLoop
 
@@ -74,11 +79,17 @@ class RunEndReporter:
 
     async def _report(self, *, notifies: bool) -> None:
         worked_s = self._worked_s
-        summary, unserved = await self._read_problems()
+        records = PullRequestRecords(partial(self._client.call, timeout_s=REPLY_WITHIN_S))
+        pull_requests = [
+            record for record in await records.list_active(writable=True) if record.number or record.is_ready
+        ]
+        summary, unserved = await self._read_problems(pull_requests)
         if notifies and worked_s is not None:
             idle_ms = round((monotonic() - worked_s) * 1000)
             await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
         self._show(f"the run has ended: {summary.describe()}")
+        if pull_requests:
+            await self._show_pull_requests(pull_requests)
         for tasks in unserved:
             self._show(f"{tasks.describe()}; type: {tasks.command}")
         self._has_reported = True
@@ -86,7 +97,19 @@ class RunEndReporter:
             self._worked_s = None
             self._began_s = monotonic()
 
-    async def _read_problems(self) -> tuple[RunSummary, list[MissingAgentQueue]]:
+    async def _show_pull_requests(self, records: list[PullRequestRecord]) -> None:
+        tasks = await read_open_tasks(self._client)
+        for record in records:
+            self._show(f"{record.task_id:<5} {link_pull_request(record).describe()}")
+            for task in tasks:
+                if record.task_id in task["dependsOn"]:
+                    self._show(f"{task['id']:<5} waits until {record.task_id} is merged")
+        if sentence := await describe_unattended(self._client.call, records):
+            self._show(sentence)
+
+    async def _read_problems(
+        self, pull_requests: list[PullRequestRecord]
+    ) -> tuple[RunSummary, list[MissingAgentQueue]]:
         problems = await self._client.call("problem.list", limit=TASKS_MAX, timeout_s=REPLY_WITHIN_S)
 
         def select_own(field: str) -> list[dict[str, Any]]:
@@ -97,5 +120,7 @@ class RunEndReporter:
             waiting=count_waiting(msgspec.convert(select_own("changeGroups"), list[ChangeGroup])),
             asking=sum(task["question"]["kind"] != TAKEN_OVER for task in select_own("asking")),
             failed=sum(task["ageMs"] <= run_ms for task in select_own("tasks")),
+            pull_requests=sum(bool(record.number) for record in pull_requests),
+            unopened=sum(not record.number for record in pull_requests),
         )
         return summary, msgspec.convert(select_own("unserved"), list[MissingAgentQueue])

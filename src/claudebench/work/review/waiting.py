@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 REVIEW_COMMAND = "claudebench review --web"
 
 ChangeStage = Literal[
-    "working", "queued", "checking", "in_repair",
+    "working", "queued", "checking", "in_repair", "pull_request",
     "landed", "approved", "merge_requested", "merge_failed", "probably_merged", "set_aside", "merged_anyway",
 ]  # fmt: skip
 WAITING_STAGES: dict[ChangeStage, str] = {
@@ -69,12 +69,14 @@ class MissingAgentQueue(msgspec.Struct, frozen=True):
         return f"{tasks_need} {self.agent}, which no running worker has"
 
 
-class RunSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RunSummary(msgspec.Struct, rename="camel", frozen=True, forbid_unknown_fields=True):
     """What a worker's run has left for its user."""
 
     waiting: Annotated[RunCount, Meta(description="Changes that wait for review")] = 0
     asking: Annotated[RunCount, Meta(description="Tasks that wait for an answer")] = 0
     failed: Annotated[RunCount, Meta(description="Tasks that failed during the run")] = 0
+    pull_requests: Annotated[RunCount, Meta(description="Open pull requests")] = 0
+    unopened: Annotated[RunCount, Meta(description="Finished tasks whose pull request is not opened yet")] = 0
 
     def describe(self) -> str:
         """Return a text such as `2 changes wait for review and 1 task failed`, and the command to type."""
@@ -85,7 +87,11 @@ class RunSummary(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             clauses.append(f"{count_noun(self.asking, 'task')} {'needs' if self.asking == 1 else 'need'} your answer")
         if self.failed:
             clauses.append(f"{count_noun(self.failed, 'task')} failed")
-        return f"{join_names(clauses)}; type: {REVIEW_COMMAND}" if clauses else "no change waits for review"
+        next_step = f"; type: {REVIEW_COMMAND}" if clauses else ""
+        for count, state in ((self.pull_requests, "open"), (self.unopened, "not opened yet")):
+            if count:
+                clauses.append(f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'} {state}")
+        return join_names(clauses) + next_step if clauses else "no change waits for review"
 
 
 def count_waiting(groups: Iterable[ChangeGroup]) -> int:

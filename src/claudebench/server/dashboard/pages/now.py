@@ -17,6 +17,7 @@ from claudebench.server.dashboard.agent_rows import PROGRAMS, running_agents
 from claudebench.server.dashboard.attention import FAILED_MAX, halted_agents
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
+from claudebench.work.issues.model import OUTSIDER
 from claudebench.work.model import TAKEN_OVER
 from claudebench.work.review.waiting import WAITING_STAGES, ChangeGroup, ChangeTitle, count_waiting, describe_waiting
 
@@ -34,7 +35,7 @@ QUEUE_COLUMNS = {
     "Queued": {"queued"},
     "Checking": {"checking"},
     "In repair": {"in_repair"},
-    "Landed": {"landed", "approved", "merge_requested", "merge_failed"},
+    "Landed": {"landed", "approved", "merge_requested", "merge_failed", "pull_request"},
 }
 """The stages that each column of the merge queue shows."""
 CHANGES_SHOWN = 4  # in a column
@@ -164,7 +165,9 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
         yield f"{count_noun(asking_agents, 'agent')} {'waited' if is_past else waits} for your answer"
     if taken_over := sum(task.question.kind == TAKEN_OVER for task in problems.asking):
         yield f"{count_noun(taken_over, 'task')} {_to_be(taken_over, is_past=is_past)} taken over"
-    if asking_tasks := len(problems.asking) - at_budget - taken_over:
+    if issues := sum(task.question.kind == OUTSIDER for task in problems.asking):
+        yield f"{count_noun(issues, 'issue')} {_to_be(issues, is_past=is_past)} waiting for your approval"
+    if asking_tasks := len(problems.asking) - at_budget - taken_over - issues:
         has = "has" if asking_tasks == 1 else "have"
         yield f"{count_noun(asking_tasks, 'task')} {'had' if is_past else has} a question"
     if blocked := sum(len(session.deadlock or ()) for session, _ in attention.deadlocked):

@@ -27,7 +27,7 @@ from claudebench.server.dashboard.page import PageContent, SavedCallsSection, re
 from claudebench.server.transports.http import encode_json
 from claudebench.work.change import ChangeRecord, describe_progress
 from claudebench.work.model import SUBMITTER_PREFIX, TAKEN_OVER, CodeChange, TaskFiles
-from claudebench.work.review.items import read_item
+from claudebench.work.review.items import add_forge_records, read_item
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -290,6 +290,7 @@ async def read_task(page: PageRequest) -> PageContent:
         page.read("usage.list", workspace, by=["model"], tasks=[id_]),
     )
     item = read_item(json.loads(encode_json(task)), record)
+    await add_forge_records(page.reader(workspace), [item])
     all_attempts = read_attempts(events)
     attempts = all_attempts[-ATTEMPTS_SHOWN:]
     # The agents that attempted the task, the latest first and each only once.

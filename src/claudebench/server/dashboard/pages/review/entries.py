@@ -11,7 +11,7 @@ from claudebench.errors import NotFound
 from claudebench.server.dashboard.pages.tasks import NEWEST, ROWS_MAX, count_tasks, read_group
 from claudebench.server.transports.http import encode_json
 from claudebench.work.change import ChangeRecord
-from claudebench.work.review.items import STATUSES, read_item
+from claudebench.work.review.items import STATUSES, add_forge_records, read_item
 
 if TYPE_CHECKING:
     from claudebench.domains.tasks.model import Task
@@ -81,6 +81,9 @@ async def list_entries(page: PageRequest) -> tuple[list[ReviewEntry], bool]:
             entries.append(make_entry(page, workspace, task, record))
     entries += [make_entry(page, workspace, task, None) for (workspace, _), task in tasks.items()]
     entries = [entry for entry in entries if entry.item.group]  # a task with nothing to review has no group
+    for workspace in workspaces:
+        items = [entry.item for entry in entries if entry.workspace == workspace]
+        await add_forge_records(page.reader(workspace), items)
     return sorted(entries, key=_display_order), is_cut
 
 
@@ -148,7 +151,7 @@ def requested_revision(page: PageRequest, parameter: str) -> int:
 def _display_order(entry: ReviewEntry) -> tuple[bool, int, tuple[str, int]]:
     group_index, _ = entry.item.order
     # A change that the user has just sent back stays in sight.
-    return entry.item.group not in {"landed", "rejected"}, group_index, entry.position
+    return entry.item.group not in {"landed", "pull request", "rejected"}, group_index, entry.position
 
 
 async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeRecord], bool]:

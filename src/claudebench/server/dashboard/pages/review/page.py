@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from claudebench.agent_choice import AGENT_ALIASES, split_agent
+from claudebench.errors import Conflict, NotFound
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.review.diff_view import read_diff
 from claudebench.server.dashboard.pages.review.entries import (
@@ -25,13 +27,15 @@ from claudebench.work.change import (
     SeriesRecord,
     saved_branch_name,
 )
-from claudebench.work.review.items import NO_WORKER_REASONS, count_groups
+from claudebench.work.review.forge_links import describe_unattended
+from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_groups
 
 if TYPE_CHECKING:
     from claudebench.domains.tasks.explanation import TaskExplanation
     from claudebench.domains.usage.model import UsageRow
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
+    from claudebench.work.issues.model import UnapprovedText
 
 ENTRIES_SHOWN = 200  # of each group, because an open page is requested again after every event
 REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task
@@ -61,6 +65,7 @@ class OpenChange:
         why: why no agent has begun the task, if it is pending.
         dependants: the ids of the tasks that build on it.
         rejection: the overall comment of the last rejection.
+        issue_text: the outsider's text that waits for approval, if the user may approve it.
         next_url: the next undecided change, or else the summary.
     """
 
@@ -72,6 +77,7 @@ class OpenChange:
     why: TaskExplanation | None
     dependants: list[str]
     rejection: str
+    issue_text: UnapprovedText | None
     next_url: str
     refresh_url: str
     diff_url: str
@@ -112,6 +118,7 @@ async def read_review(page: PageRequest) -> PageContent:
         "approvals": await _group_approved(page, entries),
         "opened": await _open_change(page, chosen, counted) if chosen else None,
         "merging": await _read_merge(page),
+        "unattended": await _list_unattended(page, counted),
         "code_max": LINE_COMMENT_CODE_MAX,
         "text_max": LINE_COMMENT_TEXT_MAX,
     }
@@ -135,6 +142,7 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
     digest = page.query.get("digest", "") if is_update else entry.record.digest
     if revision != entry.record.revision:
         entry.item.change = await read_revision(page, entry, revision, digest, diff=False) or entry.item.change
+    await add_forge_records(page.reader(entry.workspace), [entry.item])
     shown = {"id": entry.item.id, "revision": revision, "digest": digest}
     is_pending = entry.item.status == "pending"
     # A narrow window shows the list until the user has chosen a change, also after an update.
@@ -148,10 +156,33 @@ async def _open_change(page: PageRequest, entry: ReviewEntry, entries: list[Revi
         why=await page.read("task.why", entry.workspace, id=entry.item.id) if is_pending else None,
         dependants=_list_dependants(entry, entries),
         rejection=_find_rejection(entry),
+        issue_text=await _read_issue_text(page, entry),
         next_url=_find_next_url(page, entry, entries),
         refresh_url=review_url(page, entry.workspace, "/review", **shown, list=1 if shows_list else ""),
         diff_url=review_url(page, entry.workspace, "/review/diff", **shown),
     )
+
+
+async def _read_issue_text(page: PageRequest, entry: ReviewEntry) -> UnapprovedText | None:
+    text: UnapprovedText | None = None
+    issue = entry.item.issue
+    if issue and issue.has_unapproved_text and page.may("issue.approve", issue.member):
+        with suppress(Conflict, NotFound):  # it has just been approved
+            text = await page.read("issue.get_text", entry.workspace, id=issue.task_id)
+    return text
+
+
+async def _list_unattended(page: PageRequest, entries: list[ReviewEntry]) -> dict[str, str]:
+    """Return a sentence for each workspace whose pull requests have no worker."""
+    by_workspace = defaultdict(list)
+    for entry in entries:
+        if entry.item.pull_request:
+            by_workspace[entry.workspace].append(entry.item.pull_request)
+    sentences = {}
+    for workspace, records in by_workspace.items():
+        if sentence := await describe_unattended(page.reader(workspace), records):
+            sentences[workspace] = sentence
+    return sentences
 
 
 def _find_next_url(page: PageRequest, current: ReviewEntry, entries: list[ReviewEntry]) -> str:
