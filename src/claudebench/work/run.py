@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from claudebench.amounts import Amount, describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
@@ -25,6 +25,7 @@ from claudebench.work.programs.scaling import follow_queue
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.executor import executing_decisions
+from claudebench.work.review.forge_links import describe_unattended
 from claudebench.work.review.items import GROUPS
 from claudebench.work.review.run_end import RunEndReporter
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
@@ -39,9 +40,11 @@ from claudebench.worker.task_loop import HEARTBEAT_TIMEOUT_S, TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-    from contextlib import AbstractContextManager
+    from contextlib import AbstractAsyncContextManager, AbstractContextManager
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.work.forge_plan import ForgePlan
+    from claudebench.work.forge_run import ForgeRun
     from claudebench.work.model import CheckResult, TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.project.choice import ProjectChoice
@@ -68,6 +71,7 @@ class WorkerPlan:
         agent_names: the names of the programs that are coding agents.
         worktrees: where tasks run. If None, they run in the working directory, and there is no merge queue.
         choice: the origin of the worktrees' setup and check, which saves them when they pass.
+        forge: where issues come from and pull requests go, if anywhere.
         name: the prefix of the worker's instance id.
         from_members: the other users whose tasks it also runs (`--from`).
         timeout_s: the time limit of one run of a program.
@@ -80,6 +84,7 @@ class WorkerPlan:
     agent_names: Sequence[str] = ()
     worktrees: Worktrees | None = None
     choice: ProjectChoice | None = None
+    forge: ForgePlan | None = None
     name: str = "worker"
     min_concurrency: int = 1
     max_concurrency: int = 1
@@ -127,11 +132,21 @@ class WorkerReporter(StatusReporter, Protocol):
     def report(self, job: Job, event: str, text: str) -> None:
         """Report an event of a task, such as a conflict."""
 
+    def report_forge(self, subject: str, event: str, text: str) -> None:
+        """Report an event of an issue or a pull request, such as `#31`."""
+
     def announce(self, event: str, text: str, **fields: Any) -> None:
         """Report an event that belongs to no task, such as a pause.
 
         `fields` are additional keys for the JSON output.
         """
+
+
+class StartedQueue(NamedTuple):
+    """A task loop whose changes land, and its forge if it has one."""
+
+    loop: TaskLoop
+    forge: ForgeRun | None
 
 
 class RunningAttempts:
@@ -167,8 +182,10 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         programs = _create_program_runner(client, plan, reporter)
         failure_before_run = await _find_last_failure(client)  # this also fails early if the server is unreachable
         if plan.worktrees:
-            loop = await merge_queue.enter_async_context(_start_merge_queue(programs, plan.worktrees, plan, reporter))
+            starting = _start_merge_queue(programs, plan.worktrees, plan, reporter)
+            loop, forge = await merge_queue.enter_async_context(starting)
         else:
+            forge = None
             execute = partial(_run_and_report, client, programs.run, reporter)
             loop = _create_loop(programs, plan, execute, plan.max_concurrency)
 
@@ -182,6 +199,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             scaling = follow_queue(loop, client, plan.min_concurrency, plan.max_concurrency)
             async with scaling, programs.pool.control(loop), follow_workspace(loop, client, reporter):
                 await loop.run(until_empty=plan.until_empty)
+            is_published = await forge.finish(loop) if forge and plan.until_empty else True
 
         if programs.budgets:
             usage = await programs.budgets.count()
@@ -195,7 +213,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             return False
         if not plan.worktrees:
             return not reporter.failures and not programs.pool.reasons
-        if await loop.count_unfinished():
+        if not is_published or await loop.count_unfinished():
             return False
         # The run has succeeded unless a task has failed since it began.
         last_failure = await _find_last_failure(client)
@@ -304,7 +322,7 @@ def _create_loop(programs: ProgramRunner, plan: WorkerPlan, run_task: TaskExecut
 @asynccontextmanager
 async def _start_merge_queue(
     programs: ProgramRunner, worktrees: Worktrees, plan: WorkerPlan, reporter: WorkerReporter
-) -> AsyncIterator[TaskLoop]:
+) -> AsyncIterator[StartedQueue]:
     """Yield a task loop whose changes land. The check runs once first; if it fails, the loop starts paused."""
     client = programs.client
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
@@ -319,26 +337,52 @@ async def _start_merge_queue(
             return await _run_and_report(client, repair.run, reporter, job, is_revision=await runner.is_revision(job))
         finally:
             run_end.record_attempt(job)
+            if forge:
+                forge.record_attempt()
 
     loop = _create_loop(programs, plan, run_attempt, runner.slots.tasks_max)
     loop.is_patient = True  # with `until_empty`, also wait for tasks that will be ready soon
     runner.slots.loop = loop
     try:
         with hold_project_folder(queue.refs.state_dir, queue.project.directory):
-            await _run_first_check(runner, repair, loop, plan, reporter)
-            await runner.hooks.announce_start(worktrees.check_path)
-            async with (
-                runner.lander.running(),
-                trimming_idle_worktrees(worktrees, client),
-                executing_decisions(queue, reporter.announce) as executor,
-                run_end.watching(loop),
-            ):
-                await executor.wait_until_idle()  # a waiting merge can evict changes, whose tasks belong to this run
-                yield loop
-            await run_end.finish(is_stopped=loop.is_stopping)
+            async with _open_forge(plan, runner, reporter) as forge:
+                await _run_first_check(runner, repair, loop, plan, reporter)
+                await runner.hooks.announce_start(worktrees.check_path)
+                if forge:
+                    loop.is_source_busy = forge.catch_up
+                if not runner.queues.mode:
+                    await _report_unattended(client, reporter)
+                async with (
+                    forge.poller.running() if forge else nullcontext(),
+                    runner.lander.running(),
+                    trimming_idle_worktrees(worktrees, client),
+                    executing_decisions(queue, reporter.announce) as executor,
+                    run_end.watching(loop),
+                ):
+                    await (
+                        executor.wait_until_idle()
+                    )  # a waiting merge can evict changes, whose tasks belong to this run
+                    yield StartedQueue(loop, forge)
+                await run_end.finish(is_stopped=loop.is_stopping)
     finally:
         await repair.aclose()
         await attempts.cancel()
+
+
+def _open_forge(
+    plan: WorkerPlan, runner: MergeQueueRunner, reporter: WorkerReporter
+) -> AbstractAsyncContextManager[ForgeRun | None]:
+    if not plan.forge:
+        return nullcontext()
+    from claudebench.work.forge_run import open_forge_run  # noqa: PLC0415 - slow to import, and only for a forge
+
+    return open_forge_run(plan.forge, runner.queues, reporter.report_forge)
+
+
+async def _report_unattended(client: AsyncClient, reporter: WorkerReporter) -> None:
+    records = await PullRequestRecords(client.call).list_active(writable=True)
+    if sentence := await describe_unattended(client.call, records):
+        reporter.announce("unattended", sentence)
 
 
 async def _run_first_check(

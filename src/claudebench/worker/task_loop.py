@@ -131,6 +131,7 @@ class TaskLoop:
         self._next_check_s = 0.0  # when `_is_out_of_work` may query the server again
         self.is_patient = False  # with `until_empty`: also wait for tasks that will probably be ready soon
         self.skipped_agents: Sequence[str] = ()  # with `until_empty`: do not wait for tasks that name one of these
+        self.is_source_busy: Callable[[], bool] = lambda: False  # whether something here may soon create tasks
         self.only_task = ""  # while this is a task's id, no other task is claimed
         self.stop_within_s = 30.0  # the grace period when the loop stops itself
         self._registration: dict[str, Any] = {
@@ -204,7 +205,7 @@ class TaskLoop:
 
     async def expects_task(self) -> bool:
         """Return whether this loop may soon get a task."""
-        return await expects_task(self._client, self._registration, self.skipped_agents)
+        return self.is_source_busy() or await expects_task(self._client, self._registration, self.skipped_agents)
 
     def throttle(self, jobs_max: int | None, *, is_awaited: bool = True) -> None:
         """Claim only while fewer than `jobs_max` jobs run. 0 pauses the loop, and None removes the limit.

@@ -11,14 +11,15 @@ import click
 
 from claudebench.agents.unattended import find_programs, require_guard, wrap_command
 from claudebench.cli import output
-from claudebench.cli.caller import worktree_prefix
-from claudebench.cli.client import connect
+from claudebench.cli.caller import require_user, worktree_prefix
+from claudebench.cli.client import connect, find_user_token
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
+from claudebench.machine.forge_tokens import withhold_tokens
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.project.sandbox_choice import SANDBOX_OFF, choose_sandbox, describe_sandbox, is_sandbox_chosen
@@ -30,8 +31,11 @@ from claudebench.work.worktrees.worktrees import Worktrees
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.work.forge_plan import ForgePlan
     from claudebench.work.programs.program import Program
     from claudebench.work.worktrees.checkout import Checkout
+
+OPEN_PULL_REQUESTS_MAX = 5
 
 
 class WorkerOptions(NamedTuple):
@@ -53,6 +57,9 @@ class WorkerOptions(NamedTuple):
     repair: str | None = None
     from_: str = ""
     sandbox: bool | None = None
+    issues: str | None = None
+    pull_requests: bool = False
+    max_pull_requests: int | None = None
 
 
 agent_option = click.option(
@@ -88,6 +95,18 @@ from_option = click.option(
     help="Whether the setup, the agents and the check can change only their worktree (Linux). It is remembered.",
 )
 @click.option("--remote", metavar="NAME", help="Git remote on which several machines land work. It is remembered.")
+@click.option(
+    "--issues", metavar="LABEL", help="Take tasks from the issues with this label on GitHub, Gitea or Forgejo."
+)
+@click.option(
+    "--pull-requests", is_flag=True, help="Open a pull request for each task, and respond to its CI and reviews."
+)
+@click.option(
+    "--max-pull-requests",
+    metavar="N",
+    type=click.IntRange(1, 100),
+    help=f"Number of pull requests that are open at once [default: {OPEN_PULL_REQUESTS_MAX}].",
+)
 @click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
 @click.option(
     "--budget", metavar="AMOUNT", help="Stop when the agents have used this much, such as 10usd or 5M tokens."
@@ -117,12 +136,16 @@ def work(
 
     Each task gets a Git worktree. The merge queue runs the check on the task's change, on top of all landed work. If it
     passes, the change lands on claudebench/landed as one commit. If not, it goes back to the agent. Your own checkout
-    changes only with `claudebench review merge`.
+    changes only with `claudebench review merge`. With --pull-requests, each task gets a pull request instead.
     """
     # `options` holds the remaining command-line options, which are the fields of `WorkerOptions`.
-    programs = _choose_programs(command, names)
     worker_options = WorkerOptions(**options)
+    uses_forge = _uses_forge(worker_options)
+    if uses_forge:
+        withhold_tokens()
+    programs = _choose_programs(command, names)
     checkout = asyncio.run(open_checkout(Path.cwd()))
+    forge = _plan_forge(checkout, worker_options, _read_user_token(url, token_file)) if uses_forge else None
     worker_options = worker_options._replace(sandbox=_choose_sandbox(checkout, worker_options))
     client = _connect(url, workspace, token_file)
     programs, agent_names = _keep_guarded(programs, client.url)
@@ -130,8 +153,8 @@ def work(
         require_closed_server(client.url)
     prefix = worktree_prefix(client.workspace, agent_names)
     plan = _create_plan(worker_options, programs, agent_names)
-    choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs)
-    plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice)
+    choice = _choose_project(checkout, worker_options, AsyncClient(**client.options()), programs, forge)
+    plan = replace(plan, worktrees=Worktrees(checkout, choice.project, prefix), choice=choice, forge=forge)
     return _start(client, plan, json=worker_options.json)
 
 
@@ -197,6 +220,38 @@ def worker(
     return _start(client, plan, json=worker_options.json)
 
 
+def _uses_forge(options: WorkerOptions) -> bool:
+    if options.max_pull_requests and not options.pull_requests:
+        raise click.UsageError("--max-pull-requests needs --pull-requests.")
+    if options.issues is not None and (not options.issues.strip() or options.issues.startswith("--")):
+        raise click.UsageError("--issues needs a label, as in: --issues agents")
+    return bool(options.issues or options.pull_requests)
+
+
+def _read_user_token(url: str, token_file: Path | None) -> str:
+    """Return the user's personal token for the server. Raise `SettingsError` if there is only an agent's."""
+    require_user()
+    client = connect(url, token_file=token_file)
+    if token := find_user_token(client):
+        return token
+    if client.call("member.get_own")["role"] not in {"operator", "member"}:
+        raise SettingsError("--issues and --pull-requests need your personal token for the server; pass --token-file")
+    return str(client.options()["token"])
+
+
+def _plan_forge(checkout: Checkout, options: WorkerOptions, user_token: str) -> ForgePlan:
+    """Verify the forge, and print where pull requests go."""
+    from claudebench.work.forge_plan import ForgeOptions, plan_forge
+
+    open_max = options.max_pull_requests or OPEN_PULL_REQUESTS_MAX
+    forge_options = ForgeOptions(options.issues, options.pull_requests, open_max, options.remote)
+    plan = asyncio.run(plan_forge(checkout, forge_options, user_token))
+    if plan.target:
+        text = f"pull requests go to {plan.target.branch} in {plan.repository.url}"
+        WorkerDisplay(json=options.json).announce("forge", text, url=plan.repository.url, target=plan.target.branch)
+    return plan
+
+
 def _choose_programs(command: Sequence[str], names: Sequence[str]) -> list[Program]:
     if command and names:
         raise SettingsError("use either --agent, or a program after --")
@@ -247,7 +302,11 @@ def _choose_sandbox(checkout: Checkout, options: WorkerOptions) -> bool | None:
 
 
 def _choose_project(
-    checkout: Checkout, options: WorkerOptions, client: AsyncClient, programs: Sequence[Program]
+    checkout: Checkout,
+    options: WorkerOptions,
+    client: AsyncClient,
+    programs: Sequence[Program],
+    forge: ForgePlan | None,
 ) -> ProjectChoice:
     """Warn about uncommitted changes, and return the repository's settings for this run. This closes `client`."""
     if checkout.changes:
@@ -260,6 +319,7 @@ def _choose_project(
             options.remote,
             may_repair=options.repair is not None,
             is_sandboxed=options.sandbox,
+            target=forge.target if forge else None,
         ),
         client=client,
         programs=programs,

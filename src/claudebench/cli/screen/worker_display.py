@@ -107,6 +107,13 @@ class WorkerDisplay:
         line = _format_event(job.id, event, excerpt(text.replace("\n", " ")))
         self._print(line, {"event": event, "id": job.id, "attempt": job.attempt, "text": text, **fields})
 
+    def report_forge(self, subject: str, event: str, text: str) -> None:
+        """Report an event of an issue or a pull request. The subject is such as `#31` or `t-4`, or '' for a summary."""
+        text = mask_text(text)
+        line = _format_event(subject, event, excerpt(text.replace("\n", " "))) if subject else output.format_cell(text)
+        fields = {"event": event, "subject": subject, "text": text}
+        self._print(line, fields)
+
     def announce(self, event: str, text: str, **fields: Any) -> None:
         """Report an event that belongs to no task, such as a pause. `fields` appear only in JSON output."""
         text = mask_text(text)

@@ -45,6 +45,13 @@ ASK = "ask"
 CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
 
 
+class RemoteTarget(NamedTuple):
+    """The branch that pull requests are for, and its tip on the remote. The local branch may be behind."""
+
+    branch: str
+    commit: str
+
+
 class ProjectOptions(NamedTuple):
     """The options of `claudebench work` that affect the choice. None means that an option was not passed."""
 
@@ -53,6 +60,7 @@ class ProjectOptions(NamedTuple):
     remote: str | None = None
     may_repair: bool = False
     is_sandboxed: bool | None = None
+    target: RemoteTarget | None = None
 
 
 @dataclass(slots=True)
@@ -130,7 +138,7 @@ class ProjectChooser:
         self._agent = AgentHelp(client, programs, reporter)
         self._saved = load(checkout.main)
         self._directory = _find_directory(checkout, self._saved)
-        self._project = self._saved or _new_project(checkout)
+        self._project = self._saved or _new_project(checkout, options.target)
         if options.remote is not None:
             self._project = replace(self._project, remote=options.remote)
         if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
@@ -258,6 +266,8 @@ class ProjectChooser:
         self._dialogue.show(f"The saved commands are for {old} ({options}). Commands that pass in {new} replace them.")
 
     async def _read_target(self) -> str:
+        if self._options.target:
+            return self._options.target.commit
         tips = await self._queue.refs.read(strict=False)
         return tips.target
 
@@ -274,10 +284,11 @@ class ProjectChooser:
         return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis)
 
 
-def _new_project(checkout: Checkout) -> Project:
-    if not checkout.branch or checkout.branch.startswith("claudebench/"):
+def _new_project(checkout: Checkout, target: RemoteTarget | None) -> Project:
+    branch = target.branch if target else checkout.branch
+    if not branch or branch.startswith("claudebench/"):
         raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
-    settings = asdict(load_sandbox_settings(checkout.main)) | {"target": checkout.branch}
+    settings = asdict(load_sandbox_settings(checkout.main)) | {"target": branch}
     return Project(**settings)
 
 
