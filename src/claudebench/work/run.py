@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -27,7 +27,7 @@ from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.executor import executing_decisions
 from claudebench.work.review.forge_links import describe_unattended
 from claudebench.work.review.items import GROUPS
-from claudebench.work.review.run_end import RunEndReporter
+from claudebench.work.review.run_end import REPLY_WITHIN_S, RunEndReporter
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
@@ -328,7 +328,7 @@ async def _start_merge_queue(
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=plan.max_concurrency)
     repair = TargetRepair(runner)
-    run_end = RunEndReporter(client, reporter.summarise)
+    run_end = RunEndReporter(client, reporter.summarise, reporter.report_forge)
     attempts = RunningAttempts()
 
     async def run_attempt(job: Job) -> dict[str, Any]:
@@ -364,6 +364,8 @@ async def _start_merge_queue(
                     )  # a waiting merge can evict changes, whose tasks belong to this run
                     yield StartedQueue(loop, forge)
                 await run_end.finish(is_stopped=loop.is_stopping)
+                if runner.queues.mode:
+                    await _report_unattended(client, reporter)
     finally:
         await repair.aclose()
         await attempts.cancel()
@@ -380,9 +382,11 @@ def _open_forge(
 
 
 async def _report_unattended(client: AsyncClient, reporter: WorkerReporter) -> None:
-    records = await PullRequestRecords(client.call).list_active(writable=True)
-    if sentence := await describe_unattended(client.call, records):
-        reporter.announce("unattended", sentence)
+    call = partial(client.call, timeout_s=REPLY_WITHIN_S)
+    with suppress(ClaudeBenchError):  # the task loop reports an unreachable server
+        records = await PullRequestRecords(call).list_active(writable=True)
+        if sentence := await describe_unattended(call, records):
+            reporter.announce("unattended", sentence)
 
 
 async def _run_first_check(

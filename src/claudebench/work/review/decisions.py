@@ -18,6 +18,7 @@ from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult, is_taken_over
 from claudebench.work.pull_requests.model import PullRequestRecord, is_pull_series
 from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.work.review.forge_links import PULL_REQUESTS_COMMAND
 from claudebench.work.review.items import UNFINISHED, read_item
 from claudebench.work.review.repository import as_server_call, digest_from_git, find_change, list_tasks
 from claudebench.worker.job import to_utf8
@@ -202,6 +203,8 @@ async def reject(
     if why["status"] == "pending" and why.get("nextStep") and why["reason"] != "capacity":
         rejection.obstacle = why["explanation"]
         rejection.next_step = why["nextStep"]
+        if is_pull_series(record.series) and rejection.next_step == "claudebench work":
+            rejection.next_step = PULL_REQUESTS_COMMAND
     return rejection
 
 
@@ -383,7 +386,7 @@ def _explain_absence(series: ReviewedSeries, change: NamedChange) -> str:
     if record and record.state is ChangeState.DROPPED:
         return "was dropped"
     if record and is_pull_series(record.series):
-        return f"is merged through its pull request. `claudebench review {change.name}` has the link"
+        return f"can only be merged through its pull request. `claudebench review {change.name}` has the link"
     if record and record.saved_branch:
         return f"has left the series. `claudebench review {change.name}` shows why"
     if record and record.is_in_series:

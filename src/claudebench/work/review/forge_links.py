@@ -76,7 +76,7 @@ def forge_lock_name(purpose: str, *subjects: str) -> str:
 
 async def describe_unattended(call: ServerCall, records: Sequence[PullRequestRecord]) -> str:
     """Return a sentence if no worker looks after some of these pull requests, or else ''."""
-    active = {record.series: record for record in records if record.is_active}
+    active = {record.series: record for record in records if record.is_active and (record.number or record.is_ready)}
     if not active:
         return ""
     held = [lock["name"] for lock in (await call("lock.list"))["locks"]]

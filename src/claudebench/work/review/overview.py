@@ -22,6 +22,7 @@ from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
 from claudebench.work.model import DIFF_BYTES_MAX
 from claudebench.work.programs.budgets import TASKS_MAX
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.forge_links import describe_unattended
 from claudebench.work.review.items import STATUSES, ReviewItem, add_forge_records, read_item
@@ -223,7 +224,8 @@ async def _build_overview(client: Client, series: ReviewedSeries | None, items: 
     overview = ReviewOverview(pauses=pauses, tasks=items)
     call = as_server_call(client)
     await add_forge_records(call, items)
-    pull_requests = [item.pull_request for item in items if item.pull_request]
+    # A dropped change is not listed, but its pull request stays open until a worker closes it.
+    pull_requests = await PullRequestRecords(call).list_active(writable=True)
     overview.unattended = await describe_unattended(call, pull_requests) or UNSET
     if series and series.view.tips.landed:
         check = await series.queue.checks.find_pass(series.view.tips.landed)

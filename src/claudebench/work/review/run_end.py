@@ -14,7 +14,7 @@ from claudebench.errors import ClaudeBenchError
 from claudebench.identity import member_of
 from claudebench.work.model import TAKEN_OVER
 from claudebench.work.pull_requests.records import PullRequestRecords
-from claudebench.work.review.forge_links import describe_unattended, link_pull_request
+from claudebench.work.review.forge_links import link_pull_request
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
 from claudebench.worker.open_tasks import read_open_tasks
 
@@ -33,13 +33,17 @@ TASKS_MAX = 100
 
 
 class RunEndReporter:
-    """Reports what waits for the user when a worker has run out of tasks. `show` prints a line.
+    """Reports what waits for the user when a worker has run out of tasks.
 
+    `show` prints a line, and `report` receives a task's id, an event and a text.
     For a worker that stays, the next task begins a new run.
     """
 
-    def __init__(self, client: AsyncClient, show: Callable[[str], None]) -> None:
+    def __init__(
+        self, client: AsyncClient, show: Callable[[str], None], report: Callable[[str, str, str], None]
+    ) -> None:
         self._client = client
+        self._report_task = report
         self._show = show
         self._member: str | None = None  # the user for whom the worker runs; its first task shows that
         self._began_s = monotonic()
@@ -100,12 +104,10 @@ class RunEndReporter:
     async def _show_pull_requests(self, records: list[PullRequestRecord]) -> None:
         tasks = await read_open_tasks(self._client)
         for record in records:
-            self._show(f"{record.task_id:<5} {link_pull_request(record).describe()}")
+            self._report_task(record.task_id, "waits", link_pull_request(record).describe())
             for task in tasks:
                 if record.task_id in task["dependsOn"]:
-                    self._show(f"{task['id']:<5} waits until {record.task_id} is merged")
-        if sentence := await describe_unattended(self._client.call, records):
-            self._show(sentence)
+                    self._report_task(task["id"], "waits", f"until {record.task_id} is merged")
 
     async def _read_problems(
         self, pull_requests: list[PullRequestRecord]

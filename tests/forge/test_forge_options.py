@@ -1,0 +1,128 @@
+"""`claudebench work` with `--issues` and `--pull-requests`, and `review` afterwards, as a user types them."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.integration.command_line import run_command
+from tests.integration.repositories import git
+from tests.support.gitea import LABEL, STRANGER, WRITER
+from tests.support.timeouts import timeouts_env
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.integration.command_line import CommandResult
+    from tests.support.gitea import HostedRepository
+
+    from claudebench.testing import Server
+
+pytestmark = pytest.mark.forge
+BOTH = ("--issues", LABEL, "--pull-requests")
+AGENT = ("--", "sh", "-c", "echo done >> $CLAUDEBENCH_TASK")
+
+
+@dataclass
+class ForgeTerminal:
+    """A shell in a clone. Its workers poll once an hour, so only an event or the run's end causes a pass."""
+
+    clone: Path
+    server: Server
+    token: str
+
+    async def type(self, *words: str, program: tuple[str, ...] = (), answer: bytes = b"") -> CommandResult:
+        """Run a command."""
+        home = str(self.clone.parent)
+        variables = {"HOME": home, "XDG_CONFIG_HOME": home, "GITEA_TOKEN": self.token}
+        variables |= timeouts_env(forge_poll_s=3600)
+        address = ("--url", self.server.url, "--workspace", "shop")
+        result = await run_command(self.clone, *words, *address, *program, given=answer, environment=variables)
+        assert "Traceback" not in result.err
+        return result
+
+    async def work(self, *options: str, check: str = "true") -> CommandResult:
+        """Run a worker until it has nothing to do."""
+        return await self.type("work", "--until-empty", "--check", check, *options, program=AGENT)
+
+
+@pytest.fixture
+def terminal(tmp_path: Path, hosted: HostedRepository, server: Server) -> ForgeTerminal:
+    return ForgeTerminal(hosted.clone(tmp_path / "shop"), server, hosted.gitea.tokens[WRITER])
+
+
+async def test_a_first_run_on_a_feature_branch(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
+    """One command opens pull requests on top of the remote's main, and each later command reports what waits."""
+    git(terminal.clone, "switch", "-c", "feature")
+    hosted.commit("main", {"newer": "than the clone\n"})
+    hosted.open_issue("Accept durations")
+    hosted.open_issue("Accept sizes")
+    hosted.open_issue("Document durations", "Depends on #1")
+    hosted.open_issue("Add a miner", by=STRANGER)
+
+    run = await terminal.work(*BOTH, "--max-pull-requests", "1", check="test -e newer")
+
+    [pull] = hosted.pulls()
+    assert pull["base"]["ref"] == "main"
+    assert f'4 issues with the label "{LABEL}"' in run.out
+    assert f"#1    opened          {hosted.full_name}#5" in run.out
+    assert "1 pull request is open and 1 pull request is not opened yet" in run.err
+    assert "t-3   waits           until t-1 is merged" in run.out
+    assert "not looked after" in run.out
+    assert "for review" not in run.err
+
+    listed = (await terminal.type("review")).out
+    assert f"pull request #5 · no CI result · {hosted.url}/pulls/5" in listed
+    assert f"issue #1 · {hosted.url}/issues/1" in listed
+    assert "2 pull requests are not looked after" in listed
+    assert "review merge" not in listed
+    assert "+done" in (await terminal.type("review", "t-1")).out
+    assert "merged through its pull request" in (await terminal.type("review", "merge", "t-1", "--yes")).err
+    assert "type: claudebench work --pull-requests" in (await terminal.work()).out
+    assert (await terminal.type("review", "allow", "t-4", "--yes")).code != 0
+    assert "Add a miner" in (await terminal.type("review", "allow", "t-4", answer=b"y\n")).out
+
+    hosted.merge(5)
+    run = await terminal.work(*BOTH, "--json")
+
+    events = [json.loads(line) for line in run.out.splitlines()]
+    assert [event["subject"] for event in events if event["event"] == "merged"] == ["#1"]
+    assert len(hosted.pulls("open")) == 3
+    assert run.code == 0
+
+
+async def test_review_decides_about_pull_requests(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
+    """A rejection revises the same pull request, and a drop closes it."""
+    hosted.open_issue("Accept durations")
+    await terminal.work(*BOTH)
+
+    await terminal.type("review", "reject", "t-1", "Once more")
+    await terminal.work("--pull-requests")
+    assert hosted.read("t-1", hosted.head(2)).split() == ["done", "done"]
+
+    assert "#2 would be closed" in (await terminal.type("review", "drop", "t-1")).err
+    await terminal.type("review", "drop", "t-1", "--yes")
+    assert "not looked after" in (await terminal.type("review")).out
+    await terminal.work("--pull-requests")
+    assert [pull["state"] for pull in hosted.pulls()] == ["closed"]
+
+
+async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: HostedRepository, tmp_path: Path) -> None:
+    """An unknown label, or a missing push right, permission or token, gets one line before even the check runs."""
+
+    async def refusal(*options: str) -> str:
+        result = await terminal.work(*options, check="touch ~/checked")
+        assert result.code != 0
+        [line] = (result.out + result.err).splitlines()
+        return line
+
+    assert 'no label "agnets"' in await refusal("--issues", "agnets")
+    git(terminal.clone, "config", "--unset", "credential.helper")
+    assert "cannot push to origin" in await refusal(*BOTH)
+    terminal.token = hosted.gitea.tokens[STRANGER]
+    assert "no write access" in await refusal(*BOTH)
+    terminal.token = ""
+    assert "no token" in await refusal(*BOTH)
+    assert not (tmp_path / "checked").exists()
