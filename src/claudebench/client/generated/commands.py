@@ -239,10 +239,11 @@ class ChangeCommands(CommandGroup):
 
     def end_run(
         self, *, waiting: int | None = None, asking: int | None = None, failed: int | None = None,
-        idle_ms: int | None = None, **options: Unpack[CallOptions],
+        pull_requests: int | None = None, unopened: int | None = None, idle_ms: int | None = None,
+        **options: Unpack[CallOptions],
     ) -> ChangeEndRunResult:
         """Notify the caller's user that a worker has run out of tasks. Workers that end together cause one notice."""
-        summary = given(waiting=waiting, asking=asking, failed=failed)
+        summary = given(waiting=waiting, asking=asking, failed=failed, pullRequests=pull_requests, unopened=unopened)
         return self._run("change.end_run", ChangeEndRunResult, options, summary=summary, idleMs=idle_ms)
 
     def finish_drop(

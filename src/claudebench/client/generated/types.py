@@ -1790,6 +1790,10 @@ class RunSummary(ApiType, kw_only=True):
     """Tasks that wait for an answer"""
     failed: int = 0
     """Tasks that failed during the run"""
+    pull_requests: int = 0
+    """Open pull requests"""
+    unopened: int = 0
+    """Finished tasks whose pull request is not opened yet"""
 
 
 class SavedCall(ApiType, kw_only=True):
