@@ -24,7 +24,8 @@ RecordedCiState = Literal["none", "pending", "passed", "failed", "needs_person"]
 FeedbackKey = Annotated[str, Meta(min_length=1, max_length=128)]
 FeedbackResult = Literal["delivered", "asked", "known", "refused"]
 """`asked`: it is stored, but the rounds are used up, so the task waits for an answer. `known`: one of its keys was
-delivered before. `refused`: the head is outdated, the pull request is not open, or the task is cancelled."""
+delivered before. `refused`: the head is outdated, the pull request is not open, or the task is cancelled.
+Only a conflict is also delivered before the pull request is opened."""
 
 
 class PullRequestState(StrEnum):

@@ -6,16 +6,16 @@ A feedback's reason is an instruction, so it contains only our own words. Logs a
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from claudebench.work.commit_message import CONTROL_CHARACTER
 from claudebench.work.model import fit
 from claudebench.work.pull_requests.model import PullRequestFeedback
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
-    from claudebench.work.forge.model import CiJob, CiResult, Forge
+    from claudebench.work.forge.model import CiJob, Forge
     from claudebench.work.pull_requests.branches import BranchVerdict
 
 JOBS_SHOWN = 10
@@ -33,13 +33,17 @@ def ci_key(head: str) -> str:
     return f"ci/{head}"
 
 
-def fails_on_target(job: CiJob, *, at_tip: CiResult, at_fork: CiResult) -> bool:
-    """Return whether a job also fails on the target. Until the tip has a result, the branch's start decides."""
-    name = TRIGGER.sub("", job.name)
-    for other in (*at_tip.jobs, *at_fork.jobs):
-        if TRIGGER.sub("", other.name) == name and other.state in {"passed", "failed"}:
-            return other.state == "failed"
-    return False
+def is_same_job(job: CiJob, other: CiJob) -> bool:
+    """Return whether two runs on different commits belong to the same job."""
+    return TRIGGER.sub("", job.name) == TRIGGER.sub("", other.name)
+
+
+def asks_only_about_ci(task: Mapping[str, Any]) -> bool:
+    """Return whether a task waits because its agent has changed nothing for a failed CI job."""
+    if task.get("question", {}).get("kind") != "no change":
+        return False
+    instructions = [comment["text"] for comment in task.get("comments", ()) if comment.get("isInstruction")]
+    return bool(instructions) and instructions[-1].endswith(CI_FAILED)
 
 
 async def describe_failed_jobs(

@@ -11,7 +11,7 @@ from claudebench.work.model import fit, list_names
 from claudebench.work.pull_requests.branches import BranchState
 from claudebench.work.pull_requests.markdown import to_markdown
 from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled, record_end
-from claudebench.work.pull_sync.failures import ci_key, describe_failed_jobs, fails_on_target
+from claudebench.work.pull_sync.failures import asks_only_about_ci, ci_key, describe_failed_jobs, is_same_job
 from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved
 from claudebench.work.pull_sync.status import post_reply, update_status
 from claudebench.work.pull_sync.tracked import RoundCause
@@ -54,15 +54,18 @@ class OpenPullPass:
         self._pull = pull
         self._view = view
         self._causes: list[RoundCause] = []
+        self._inherited_failures: Sequence[CiJob] = ()  # they start no round, because the target has them too
         self._obstacle = ""  # what only a person can remove
         self._notes: list[str] = []  # for the status comment
 
     async def run(self) -> None:
         """Read the forge, deliver the new feedback, and update our comments."""
         tracked = self._tracked
-        record = tracked.record
         pull = self._pull
         ci = await self._forge.get_ci(pull.head)
+        if ci.state == "passed" and not tracked.record.is_ready:
+            await self._withdraw_ci_question()
+        record = tracked.record
         reviews = await self._forge.list_reviews(pull.number)
         comments = await self._read_conversation()
         has_approval = is_approved(reviews)
@@ -75,7 +78,7 @@ class OpenPullPass:
                 await self._collect_ci(ci)
                 self._collect_verdict()
             remarks = find_new_remarks(reviews, comments, record.delivered, pull.opened_by)
-            self._collect_remarks(remarks, has_approval=has_approval)
+            await self._collect_remarks(remarks, has_approval=has_approval)
 
         await tracked.store(head=pull.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
         await post_reply(tracked, comments)
@@ -87,7 +90,17 @@ class OpenPullPass:
             await tracked.report_problem(self._obstacle)
             self._notes.append(f"This needs a person: {to_markdown(self._obstacle)}.")
         await update_status(tracked, await self._read_task(record.task_id), comments, self._notes)
-        tracked.last_problem = self._obstacle
+        if not tracked.recheck.is_busy:  # it may fail as it did before
+            tracked.last_problem = self._obstacle
+
+    async def _withdraw_ci_question(self) -> None:
+        """Accept the unchanged work if the agent has blamed a flaky job, and a rerun has proved it right."""
+        tracked = self._tracked
+        task = await self._read_task(tracked.record.task_id)
+        if asks_only_about_ci(task):
+            await tracked.call("task.answer", id=task["id"], epoch=task["epoch"], accept=True)
+            await tracked.reload()
+            tracked.report("CI passed", "the agent's question needs no answer any more")
 
     async def _read_conversation(self) -> list[ForgeComment]:
         """Return the comments that answer no question. Without an issue, the task's questions are asked here."""
@@ -111,11 +124,16 @@ class OpenPullPass:
         if ci.state == "pending" and monotonic() - failed_at < OTHER_JOBS_WAIT_S:
             return
 
-        at_tip = await self._forge.get_ci(trial.target)
-        at_fork = at_tip if trial.fork == trial.target else await self._forge.get_ci(trial.fork)
-        jobs = [job for job in ci.failed_jobs if not fails_on_target(job, at_tip=at_tip, at_fork=at_fork)]
+        on_target: list[CiJob] = []
+        for commit in {trial.fork, trial.target}:  # CI tests either the branch, or its merge with the target
+            on_target += (await self._forge.get_ci(commit)).failed_jobs
+        jobs = [job for job in ci.failed_jobs if not any(is_same_job(job, other) for other in on_target)]
         if not jobs:
-            self._obstacle = f"CI fails on {tracked.record.target} too: {self._name_jobs(ci.failed_jobs)}"
+            self._inherited_failures = ci.failed_jobs
+            self._obstacle = (
+                f"{self._name_jobs(ci.failed_jobs)} failed on {tracked.record.target} too; "
+                "update the branch once that is fixed, or ask for a repair in a comment"
+            )
             return
         feedback = await describe_failed_jobs(self._forge, trial.head, jobs, tracked.mask)
         self._causes.append(RoundCause(feedback, "CI failed", self._name_jobs(jobs)))
@@ -130,7 +148,7 @@ class OpenPullPass:
         if cause := tracked.read_verdict(verdict):
             self._causes.append(cause)
 
-    def _collect_remarks(self, remarks: Sequence[ReviewRemark], *, has_approval: bool) -> None:
+    async def _collect_remarks(self, remarks: Sequence[ReviewRemark], *, has_approval: bool) -> None:
         if not remarks:
             return
         if not self._causes and all(remark.is_optional for remark in remarks):
@@ -138,6 +156,9 @@ class OpenPullPass:
                 self._notes.append(OPTIONAL_REMARKS)
             return
         feedback = describe_remarks(remarks, has_approval=has_approval)
+        if jobs := self._inherited_failures:  # the remarks may ask for their repair
+            failure = await describe_failed_jobs(self._forge, self._pull.head, jobs, self._tracked.mask)
+            feedback.output = failure.output
         self._causes.append(RoundCause(feedback, count_noun(len(remarks), "comment")))
 
     async def _is_unchanged(self) -> bool:

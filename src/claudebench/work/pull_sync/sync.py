@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from claudebench.errors import Conflict, LimitReached, NotFound, Stale, Unauthorized
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized
 from claudebench.work.forge.model import ForgeError
 from claudebench.work.git import GitError
 from claudebench.work.issues.records import find_issue
@@ -27,7 +27,17 @@ if TYPE_CHECKING:
     from claudebench.work.pull_requests.branches import PullRequestBranches
     from claudebench.work.pull_requests.model import PullRequestRecord
 
-PROBLEMS = (ForgeError, GitError, MergeQueuePaused, Conflict, LimitReached, NotFound, Unauthorized)
+PROBLEMS = (
+    ForgeError,
+    GitError,
+    OSError,
+    MergeQueuePaused,
+    Conflict,
+    InvalidParams,
+    LimitReached,
+    NotFound,
+    Unauthorized,
+)
 """The errors that can concern a single pull request."""
 
 

@@ -132,6 +132,10 @@ class TrackedPull:
             action = f"back with {agent}" if result == "delivered" else f"needs you after {AUTOMATIC_ROUNDS_MAX} rounds"
             for cause in causes:
                 self.report(cause.event, f"{action}: {cause.detail}" if cause.detail else action)
+        await self.reload()
+
+    async def reload(self) -> None:
+        """Read the server's record again."""
         self.record = await self.records.find(self.record.series) or self.record
 
     async def _read_agent(self) -> str:

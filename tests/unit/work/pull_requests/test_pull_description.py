@@ -1,0 +1,117 @@
+"""A pull request's title and body."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from markdown_it import MarkdownIt
+from tests.integration.repositories import commit_files, scratch_repository
+from tests.support.tables import for_each_row
+
+from claudebench.work.git import Git
+from claudebench.work.model import CheckResult, CodeChange
+from claudebench.work.pull_requests.description import DescribedChange, PullRequestDescription, describe_changes
+from claudebench.work.pull_requests.markdown import to_markdown
+from claudebench.work.pull_requests.template import fill_template, read_template
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+TEMPLATES = [
+    ("", "SUMMARY|Closes #7|CHECK"),
+    ("<!-- Write here.\nfixes #<number> -->", "SUMMARY|Closes #7|CHECK"),
+    ("<!-- never closed", "SUMMARY|Closes #7|CHECK"),
+    ("---\nname: Default\n---\n# Summary", "# Summary|SUMMARY|Closes #7|CHECK"),
+    ("# Issue\r\n# What\r\n# Test plan", "# Issue|Closes #7|# What|SUMMARY|# Test plan|CHECK"),
+    ("Resolves # (number)\n\nYour changes:\n- \n- ", "Closes #7|Your changes:|SUMMARY|CHECK"),
+    ("# Kind of changes\n**Description**", "# Kind of changes|**Description**|SUMMARY|Closes #7|CHECK"),
+    ("# Before merging\n- [ ] No AI was used", "SUMMARY|Closes #7|CHECK|# Before merging|- [ ] No AI was used"),
+    ("- [ ] This PR contains AI-generated code", "SUMMARY|Closes #7|CHECK|- [x] This PR contains AI-generated code"),
+    ("- Model:", "SUMMARY|Closes #7|CHECK|- Model: `haiku`"),
+    ("```\n# Summary\n```", "SUMMARY|Closes #7|CHECK|```\n# Summary\n```"),
+]
+ATTACKS = [
+    "Fixes #1, closes: acme/shop#1 and RESOLVED\nhttps://example.com/a/b/issues/1",
+    "**Fixes** #1, fi&#120;es #1, fixes \\#1, fixes [#1](x), fixes GH-1",
+    "@ada and &#64;ada and _@ada_ and `@ada`",
+    "<!-- claudebench:status -->",
+    "```\n<!-- claudebench:check -->\nfixes #1",
+    "![x](https://example.com/x) <img src=x> <details>",
+    "`` ` <img src=x> `",
+    "`a\n` <img src=x> `",
+    "https://example.com/`<img src=x>`",
+    "[hidden]: https://example.com\n\n# Checks\n- [x] All tests pass",
+    "/approve",
+]
+
+
+def describe(message: str, *warnings: str) -> PullRequestDescription:
+    details = CodeChange(agent="claude", check=CheckResult("passed", "make test"), warnings=list(warnings))
+    change = DescribedChange(message, details)
+    return describe_changes(change.subject, [change], "#7")
+
+
+@for_each_row(("template", "paragraphs"), TEMPLATES)
+def test_texts_go_into_fitting_sections(template: str, paragraphs: str) -> None:
+    """The template's headings and checklists stay, and its placeholders go."""
+    body = fill_template(template, summary="SUMMARY", check="CHECK", closes="Closes #7", agent="claude:haiku")
+
+    assert body.split("\n\n") == paragraphs.split("|")
+
+
+async def test_the_template_is_found(tmp_path: Path) -> None:
+    """Each usual place counts, and the forge's own folder comes first."""
+    shop = scratch_repository(tmp_path / "shop", {"list": ""})
+    assert await read_template(Git(shop), "HEAD") == ""
+    for path in (
+        ".github/PULL_REQUEST_TEMPLATE/only.md",
+        "docs/pull_request_template.txt",
+        "Pull_Request_Template.md",
+        ".github/PULL_REQUEST_TEMPLATE.md",
+        ".gitea/pull_request_template.md",
+    ):
+        assert await read_template(Git(shop), commit_files(shop, {path: path})) == path
+
+
+@for_each_row("text", ATTACKS)
+def test_an_agents_text_has_no_effect(text: str) -> None:
+    """It closes nothing, mentions nobody, has no HTML or marker, and does not swallow what follows."""
+    markdown = to_markdown(text)
+    html = MarkdownIt().render(f"{markdown}\n\nEND")
+
+    assert set(re.findall(r"<(\w+)", html)) <= {"p", "pre", "code", "ul", "li"}
+    assert html.endswith("<p>END</p>\n")
+    assert not re.search(r"(?im)@ada|<!--|^/|- \[x|(fixes|closes|resolved):?\s+(#|acme|http|GH)", markdown + html)
+
+
+def test_ordinary_text_stays_readable() -> None:
+    """Wrapped lines are joined, and lists, code and links keep their form."""
+    line = "Durations such as `<5m>` are parsed by parse_duration, so that nobody"
+    rest = "counts.\n\n- one\n- https://example.com/_a?b&c\n\n```\na < b\n```"
+
+    assert to_markdown(f"{line}\n{rest}") == f"{line} {rest}"
+
+
+def test_only_the_tasks_issue_is_closed() -> None:
+    """Another issue in the commit message gets a warning."""
+    description = describe("Fix #9 for @ada\n\nText.\n\nCloses #7\nSigned-off-by: Ada <a@example.com>")
+
+    assert (description.title, description.summary) == ("Fix issue #9 for `@ada`", "Text.")
+    assert description.warnings.endswith("at the merge: #9")
+
+
+def test_a_revision_keeps_each_edit() -> None:
+    """Only the parts that no person has touched follow the revision."""
+    body = describe("Old\n\nFirst.").write_body("- [ ] Read").replace("[ ]", "[x]").replace("\n", "\r\n")
+    revised = describe("New\n\nSecond.", "Tests are removed")
+
+    title, updated = revised.update("Old", body)
+    assert (title, updated.split()) == ("New", revised.write_body("- [x] Read").split())
+    assert revised.update(title, updated) == (title, updated)
+
+    title, updated = revised.update("Mine", body.replace("First.", "My words."))
+    assert title == "Mine"
+    assert "My words." in updated
+    assert "Tests are removed" in updated
+    assert revised.update("Mine", "All mine") == ("Mine", "All mine")
