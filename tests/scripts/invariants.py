@@ -586,5 +586,6 @@ def _pull_requests(found: Snapshot) -> Iterator[str]:
     if active.keys() != found.indexes.get("active_pull_requests", {}).keys():
         yield f"the active pull requests {active} and their list are not the same"
     roots = {row.options.pull_root for row in found.tasks.values()} - {0}
-    if sorted(roots) != sorted(active.values()) or roots - found.tasks.keys():
+    with_tasks = [n for series, n in active.items() if not found.pulls[series].get("is_dropped")]
+    if sorted(roots) != sorted(with_tasks) or roots - found.tasks.keys():
         yield f"the active pull requests are {active}, the rows say {roots}"

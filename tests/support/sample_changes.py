@@ -5,14 +5,19 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from claudebench.work.change import change_id_of
 from claudebench.work.model import LANDED
+from claudebench.work.pull_requests.model import PullRequestRecord, PullRequestState
+from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
 WORKER = "worker-1"
 SERIES = "clone/0123456789abcdef"
+PULL_URL = "https://github.com/acme/shop/pull/40"
 PASSED = {"state": "passed", "command": "pytest -q", "seconds": 4.2, "output": "." * 48 + "\n48 passed in 3.91s"}
 FAILED = {
     "state": "failed",
@@ -96,6 +101,21 @@ async def add_landed(client: RawClient, text: str, change: Any) -> str:
     await record_outcome(client, held["id"], "landed", commits=[commit], details=change)
     await client.call("task.complete", **held, result={"commit": commit, "branch": LANDED, "check": "passed"})
     return commit
+
+
+async def add_pull_request(user: RawClient) -> PullRequestRecord:
+    """Add a completed task whose pull request is open, with passed CI. This needs a user's own token."""
+    records = PullRequestRecords(user.call)
+    held = await begin_task(user, "Accept durations")
+    record = await records.assign(held["id"], held["epoch"], "github.com/acme/shop", "main")
+    assert record
+    series = record.series
+    change = await user.call("change.update", taskId=held["id"], epoch=held["epoch"], series=series, state="queued")
+    term = (await user.call("change.begin_rebuild", series=series))["term"]
+    outcome = {"id": change["id"], "taskId": held["id"], "state": "landed", "revision": 1}
+    await user.call("change.record", series=series, term=term, outcomes=[outcome])
+    await user.call("task.complete", **held)
+    return await records.record(replace(record, state=PullRequestState.OPEN, number=40, url=PULL_URL, ci="passed"))
 
 
 async def pause_worker(client: RawClient) -> None:

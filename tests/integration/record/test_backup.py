@@ -28,7 +28,7 @@ from tests.scripts.private_store import private_store
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 from tests.support.archives import unpack_files
 from tests.support.processes import working_in
-from tests.support.sample_changes import SERIES, add_landed, sample_change
+from tests.support.sample_changes import SERIES, add_landed, add_pull_request, sample_change
 from tests.support.stores import engine_folder, python_path
 from tests.support.tables import for_each_row
 
@@ -132,9 +132,9 @@ async def test_a_stopped_server_is_backed_up_too(server: Server, client: RawClie
 
 
 async def read_changes(client: RawClient) -> list[Any]:
-    """Return the changes t-1 to t-3 with their diffs, and then their series with its open changes."""
+    """Return the changes t-1 to t-3 with their diffs, their series with its open changes, and the pull requests."""
     changes = [await client.call("change.get", id=task_id, diff=True) for task_id in ("t-1", "t-2", "t-3")]
-    return [*changes, await client.call("change.list", series=SERIES)]
+    return [*changes, await client.call("change.list", series=SERIES), await client.call("pull_request.list")]
 
 
 async def test_changes_survive_a_restore_and_a_restart(server: Server, client: RawClient, tmp_path: Path) -> None:
@@ -142,6 +142,7 @@ async def test_changes_survive_a_restore_and_a_restart(server: Server, client: R
     for text in ("landed", "rejected", "dropped"):
         await add_landed(client, text, sample_change())
     async with server.client(token=server.operator_token) as user:
+        await add_pull_request(user)
         rejected = await user.call("change.reject", id="t-2", reason="Rename it")
         dropped = await user.call("change.drop", id="t-3")
     before = await read_changes(client)

@@ -6,6 +6,7 @@
 --   n          the number of its top-level task, the root
 --   member     the user whose worker has created the record
 --   review_key the key of the latest review
+--   is_dropped the user has dropped its work. It has no tasks any more, and stays listed until a worker has closed it
 -- While it is active, each task that has worked for it has the option `pull_root`. The root's field `pullRequest` names
 -- its latest series, and `pullRequests` counts them.
 local AUTOMATIC_ROUNDS_MAX = 3 -- as in work/pull_requests/model.py
@@ -21,7 +22,7 @@ end
 
 local function store_pull_request(p) redis.call('HSET', k_pullrequests, p.series, cmsgpack.pack(p)) end
 
-local function is_active_pull(p) return p ~= nil and (p.state == 'unopened' or p.state == 'open') end
+local function is_active_pull(p) return p and not p.is_dropped and (p.state == 'unopened' or p.state == 'open') end
 
 -- Returns whether a series belongs to a pull request that takes no more work.
 local function is_ended_series(name) return is_pull_series(name) and not is_active_pull(load_pull_request(name)) end
@@ -73,6 +74,7 @@ end
 local function pack_pull_request(p)
   local root = load_task(p.n)
   local shown = {task_status = root and root.status, is_ready = is_active_pull(p) and is_pull_ready(p)}
+  if p.is_dropped then shown.task_status = 'cancelled' end -- even after a retry, which has another pull request
   for name, value in pairs(p) do shown[name] = value end
   return cmsgpack.pack(shown)
 end

@@ -113,29 +113,38 @@ local function merge_pull_request(p, revisions, merged_into)
   settle_pull_tasks(p)
 end
 
-local function drop_closed_task(t, p)
+-- Records that a pull request was merged although the user had dropped it.
+local function report_dropped_merge(p, revisions, merged_into)
+  for id, revision in pairs(revisions) do
+    local c = load_change(id)
+    if c and c.series == p.series then record_merged_revision(c, revision, merged_into) end
+  end
+end
+
+local function drop_pull_task(t, p, reason)
   for _, dependent in ipairs(unfinished_dependents(t)) do
     if root_of(dependent).n ~= p.n then
       ask_about_drop(dependent, t.n)
       remove_dependency(dependent, t.n)
     end
   end
-  cancel_task(t, '"its pull request was closed"')
+  cancel_task(t, cjson.encode(reason))
   t.options.precedes_parts = nil
   store_options(t)
   -- If the parent is retried, it starts afresh, and must not wait for this part.
   if t.n ~= p.n then remove_dependency(load_task(t.options.parent), t.n) end
 end
 
-local function close_pull_request(p)
+-- Drops a pull request's changes, and cancels their tasks. The user decides about each dependent.
+local function drop_pull_work(p, reason)
   local loses_work = has_unmerged_work(p)
   for _, listed in ipairs(tasks_of_pull(p)) do
     local t = load_task(listed.n)
     local c = change_of(t)
     local is_lost = loses_work and t.options.pull_root and not (c and c.state == 'merged')
-    if is_lost or t.status ~= 'completed' then drop_closed_task(t, p) end
+    if is_lost or t.status ~= 'completed' then drop_pull_task(t, p, reason) end
   end
-  for _, c in ipairs(open_changes_in(p)) do drop_change(c, 'its pull request was closed') end
+  for _, c in ipairs(open_changes_in(p)) do drop_change(c, reason) end
   unmark_pull_tasks(p)
   settle_pull_tasks(p)
 end

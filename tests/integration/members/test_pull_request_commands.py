@@ -1,0 +1,78 @@
+"""The commands pull_request.* through the worker's client: who may write, and what users and agents see."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+import pytest
+from msgspec.structs import replace
+from tests.support.sample_changes import PULL_URL, add_pull_request
+
+from claudebench.cli.commands.task import print_explanation
+from claudebench.errors import Conflict, Unauthorized
+from claudebench.work.change import LineComment
+from claudebench.work.pull_requests.model import PullRequestFeedback, PullRequestState
+from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.worker.open_tasks import expects_task
+
+if TYPE_CHECKING:
+    from tests.support.team import Team
+
+    from claudebench.client.async_client import AsyncClient
+
+REVIEW = PullRequestFeedback(kind="review", keys=["review-1"], reason="Rename it")
+
+
+async def test_only_the_user_writes_a_pull_request(team: Team) -> None:
+    """A member's own token writes the record, and instructs the agent. Agents and colleagues only read it."""
+    ada = await team.add("ada")
+    bob = await team.add("bob")
+    record = await add_pull_request(ada.person)
+    await PullRequestRecords(ada.person.call).deliver(record.series, REVIEW)
+    task = (await ada.agents.call("task.claim", instanceId="worker-1"))["task"]
+
+    for caller in (ada.agents, team.agents, bob.person):
+        records = PullRequestRecords(caller.call)
+        assert await records.list_active()
+        with pytest.raises(Unauthorized):
+            await records.assign("t-1", task["epoch"], record.repository, "main")
+        with pytest.raises(Unauthorized):
+            await records.record(replace(record, state=PullRequestState.CLOSED))
+        with pytest.raises(Unauthorized):
+            await records.deliver(record.series, REVIEW)
+    assert await PullRequestRecords(bob.person.call).list_active(writable=True) == []
+    assert (await ada.agents.call("task.get", id="t-1"))["comments"][0]["isInstruction"]
+
+
+async def test_a_waiting_task_names_the_pull_request(team: Team, capsys: pytest.CaptureFixture[str]) -> None:
+    """`task why`, an approval and a merge request name the URL. A worker does not wait for the dependent."""
+    user = (await team.add("ada")).person
+    await add_pull_request(user)
+    await user.call("task.create", text="Use it", dependsOn=["t-1"])
+
+    for task_id in ("t-1", "t-2"):
+        print_explanation(await user.call("task.why", id=task_id))
+    printed = capsys.readouterr().out
+    assert f"Pull request: {PULL_URL} (open, CI passed)" in printed
+    assert f"It waits for the merge of {PULL_URL}." in printed
+    with pytest.raises(Conflict, match=PULL_URL):
+        await user.call("change.approve", id="t-1", digest="")
+    with pytest.raises(Conflict, match=PULL_URL):
+        await user.call("change.request_merge", changes=[{"id": "t-1", "digest": ""}])
+    worker = {"instanceId": "ada/w", "roles": [], "deadAfterMs": 1_000}
+    assert not await expects_task(cast("AsyncClient", user), worker)
+
+
+async def test_huge_feedback_is_delivered(team: Team) -> None:
+    """Feedback beyond every limit arrives shortened, with the log's end and a note about what is missing."""
+    user = (await team.add("ada")).person
+    record = await add_pull_request(user)
+    comments = [LineComment(path="src/a.py", line=line, text="µ " * 3_000) for line in range(300)]
+    huge = replace(REVIEW, reason="µ " * 600_000, output="\ud800 " * 600_000 + "1 failed", comments=comments)
+
+    assert await PullRequestRecords(user.call).deliver(record.series, huge) == "delivered"
+    change = await user.call("change.get", id="t-1")
+    instruction = (await user.call("task.get", id="t-1"))["comments"][0]["text"]
+    assert change["reviewOutput"].endswith("1 failed")
+    assert f'On "src/a.py", line {len(change["reviewComments"])}: µ' in instruction
+    assert "line comments did not fit" in instruction
