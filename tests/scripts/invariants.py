@@ -364,9 +364,9 @@ def _dependencies(found: Snapshot, once_completed: set[str]) -> Iterator[str]:
         unsettled = {int(each) for each in found.sets.get("freeing", set())}
         for each in set(found.deps[n]) - unsettled:
             status = "completed" if each in found.done else found.tasks[each].status if each in found.tasks else "gone"
-            if status == "completed" and each in found.tasks and found.tasks[each].options.pull_root:
-                status = "unmerged"
             place = "" if status == "completed" else "stuck" if status in {"failed", "cancelled", "gone"} else "waits"
+            if status == "completed" and each in found.tasks and found.tasks[each].options.pull_root:
+                place = "waits"
             freed = f"t-{each}" in once_completed and each not in waits and each not in stuck
             if not freed and (each in waits, each in stuck) != (place == "waits", place == "stuck"):
                 yield f"t-{n} depends on t-{each}, which is {status}, and stands in {waits} and {stuck}"

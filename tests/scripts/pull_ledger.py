@@ -35,6 +35,7 @@ class PullLedger:
 
     @property
     def origin(self) -> Origin:
+        """The origin of a call at this moment."""
         return self.ledger.origin()
 
     async def assign(self, n: int, **fields: Any) -> PullRequestRecord | None:
@@ -82,9 +83,10 @@ class PullLedger:
         await self.record(n, "open")
         return n
 
-    async def split(self, n: int) -> tuple[int, int]:
+    async def split(self, n: int, *after: str) -> tuple[int, int]:
         """Split a held task into two parts."""
-        await self.ledger.tasks.split(self.origin, n, (WORKER, ""), [NewTask(text="a"), NewTask(text="b")])
+        parts = [NewTask(text=text, after=list(after)) for text in ("a", "b")]
+        await self.ledger.tasks.split(self.origin, n, (WORKER, ""), parts)
         last = int((await self.ledger.read()).meta["seq"])
         return last - 1, last
 

@@ -49,6 +49,31 @@ async def test_dependents_wait_for_the_merge(ledger: Ledger, pulls: PullLedger) 
     assert await ledger.total() == 3
 
 
+async def test_part_never_waits_for_its_own_pull_request(ledger: Ledger, pulls: PullLedger) -> None:
+    """A new part can depend on a part that has already landed on the same branch."""
+    root = await ledger.create()
+    await pulls.start(root)
+    first, second = await pulls.split(root)
+    await pulls.work(first)
+    await pulls.start(second)
+
+    assert await pulls.states(*await pulls.split(second, f"t-{first}")) == ["ready"] * 2
+
+
+async def test_unfinished_part_outlasts_an_early_merge(ledger: Ledger, pulls: PullLedger) -> None:
+    """A part that has not landed continues in a new pull request, and its parent waits for it even after a review."""
+    root = await ledger.create()
+    await pulls.start(root)
+    first, second = await pulls.split(root)
+    await pulls.work(first)
+    merged = await pulls.record(root, "open")
+    await pulls.deliver(root)
+    await pulls.merge(root)
+
+    assert await pulls.states(root, first, second) == ["waiting", "completed", "ready"]
+    assert (await pulls.get(second)).previous == merged.series
+
+
 async def test_task_without_work_needs_no_pull_request(ledger: Ledger, pulls: PullLedger) -> None:
     """A task that ends with no change frees its dependents, and a cancelled one takes its record along."""
     n = await ledger.create()
@@ -207,7 +232,7 @@ async def test_feedback_is_kept_in_any_state(ledger: Ledger, pulls: PullLedger) 
 
 
 @pytest.mark.parametrize("is_split", [False, True])
-async def test_only_a_review_is_answered_without_a_change(ledger: Ledger, pulls: PullLedger, is_split: bool) -> None:
+async def test_only_a_review_is_answered_without_a_change(ledger: Ledger, pulls: PullLedger, *, is_split: bool) -> None:
     """The agent's reply to a review completes the task. If CI has failed too, the user is asked."""
     n = await ledger.create()
     if is_split:

@@ -49,12 +49,14 @@ async def test_a_waiting_task_names_the_pull_request(team: Team, capsys: pytest.
     user = (await team.add("ada")).person
     await add_pull_request(user)
     await user.call("task.create", text="Use it", dependsOn=["t-1"])
+    await user.call("issue.import", repository="r", number=1, url="https://forge.example/1", title="a", author="b")
 
-    for task_id in ("t-1", "t-2"):
+    for task_id in ("t-1", "t-2", "t-3"):
         print_explanation(await user.call("task.why", id=task_id))
     printed = capsys.readouterr().out
     assert f"Pull request: {PULL_URL} (open, CI passed)" in printed
     assert f"It waits for the merge of {PULL_URL}." in printed
+    assert "Issue: https://forge.example/1 (open)" in printed
     with pytest.raises(Conflict, match=PULL_URL):
         await user.call("change.approve", id="t-1", digest="")
     with pytest.raises(Conflict, match=PULL_URL):

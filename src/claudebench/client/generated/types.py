@@ -2392,6 +2392,7 @@ class TaskExplanation(ApiType, kw_only=True):
     explanation: str
     next_step: str | None = None
     """A command that helps"""
+    issue: IssueRecord | None = None
     pull_request: PullRequestRecord | None = None
 
 

@@ -38,7 +38,7 @@ local function renew_dependencies(t)
     if is_dropped or (status == 'gone' and has_change) then
       remove_dependency(t, n)
       dropped[#dropped + 1] = n
-    elseif status ~= 'completed' and (c or has_change) then
+    elseif status ~= 'completed' and (c or has_change or t.options.pull_root) then
       wait_again(t, n)
     end
   end

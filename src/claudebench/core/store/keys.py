@@ -238,7 +238,7 @@ KEYS: dict[str, Key] = {
             "changedetails",
             "change_details:{id}",
             "hash",
-            "One change's `details` (JSON), `diff`, line `comments` and CI `output`, and up to three earlier revisions. "
+            "One change's `details` (JSON), `diff`, line `comments`, CI `output`, and up to three earlier revisions. "
             "The last 200 closed changes keep their details and diff for up to 7 days.",
         ),
         Key("openchanges", "open_changes", "zset", "Changes that are not merged or dropped, in order. At most 10,000."),

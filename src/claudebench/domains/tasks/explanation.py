@@ -23,6 +23,7 @@ from claudebench.domains.tasks.stored_task import read_question
 from claudebench.errors import NotFound, join_names
 from claudebench.identity import OWNER, SANDBOX_ROLE
 from claudebench.work.change import ChangeState, describe_progress
+from claudebench.work.issues.model import IssueRecord
 from claudebench.work.pull_requests.model import PullRequestRecord, read_stored_pull_request
 
 if TYPE_CHECKING:
@@ -80,6 +81,7 @@ class TaskExplanation(msgspec.Struct, rename="camel"):
     reason: Reason
     explanation: str
     next_step: Annotated[str, Meta(description="A command that helps")] | UnsetType = UNSET
+    issue: IssueRecord | UnsetType = UNSET
     pull_request: PullRequestRecord | UnsetType = UNSET
 
 
@@ -121,6 +123,7 @@ class TaskReason(msgspec.Struct, kw_only=True):
     agent: str = ""  # the agent and model that the task has chosen
     change_state: ChangeState = ChangeState.WORKING  # of the holder's change, if it has one
     change_reason: str = ""
+    issue: IssueRecord | UnsetType = UNSET
 
 
 class Explanation(NamedTuple):
@@ -150,6 +153,7 @@ class ExplanationStore:
         explain_reason = EXPLAIN_REASON.get(facts.reason, _explain_workers)
         explanation = explain_reason(f"t-{n}", facts)
         reply = TaskExplanation(f"t-{n}", facts.status, facts.reason, explanation.text, explanation.next_step or UNSET)
+        reply.issue = facts.issue
         if packed_pull:
             reply.pull_request = read_stored_pull_request(packed_pull)
         return reply

@@ -2,6 +2,7 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep queue ownership transitions dependencies changes unlanded_work refuse event pull_requests
+-- KEYS  children
 -- ARGV  given_ms actor meta n
 -- Returns {position}; fails with CONFLICT if the task is reserved or in progress, or has unmerged work.
 local t = load_task(n)
@@ -23,7 +24,7 @@ end
 local p = t.options.pull_root and pull_request_of(t)
 local ends_pull_request = p and is_pull_unneeded(p, t)
 -- The other tasks of a pull request are found through their parents.
-if p and not ends_pull_request and (t.n == p.n or t.options.split_epoch) then
+if p and not ends_pull_request and (t.n == p.n or redis.call('EXISTS', k_children(t.n)) == 1) then
   return refuse(CONFLICT, "the task's pull request is not finished; merge or close it, or cancel the task's parts")
 end
 

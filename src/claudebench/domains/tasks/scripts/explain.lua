@@ -1,6 +1,6 @@
 -- explain: finds the reason why a task does not run, or who has it.
 --
--- uses  clock task changes wait_reasons refuse pull_requests
+-- uses  clock task changes wait_reasons refuse pull_requests issues
 -- KEYS  task alive inst
 -- ARGV  given_ms n
 -- Returns {a `TaskReason` (explanation.py), the task's pull request or ''}, as MessagePack.
@@ -71,5 +71,7 @@ facts.required = needs_in(t.sig)
 facts.agent = agent_in(t.sig)
 facts.attempts = t.attempts
 facts.member = member_in(t.sig)
+local issue = issue_of(t)
+facts.issue = issue and describe_issue(issue) or nil
 local p = pull_request_of(t)
 return {cmsgpack.pack(facts), p and pack_pull_request(p) or ''}

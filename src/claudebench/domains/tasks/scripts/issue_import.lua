@@ -42,7 +42,8 @@ local function revive(issue)
   local revived = {}
   for _, cancelled in ipairs(issue.cancelled) do
     local t = load_task(cancelled.n)
-    if t and t.status == 'cancelled' and t.epoch == cancelled.epoch then
+    local is_former_part = t and t.options.depth and not root_of(t).options.split_epoch -- the task starts afresh
+    if t and t.status == 'cancelled' and t.epoch == cancelled.epoch and not is_former_part then
       reopen(t)
       revived[#revived + 1] = t.n
     end

@@ -1,7 +1,7 @@
 -- split: creates the parts of a task for its holder, and releases the task until they are completed.
 -- It uses no attempt. A repeated call changes nothing.
 --
--- uses  presence sweep transitions ownership new_task refuse event
+-- uses  presence sweep transitions ownership new_task refuse event dependencies
 -- KEYS  task waits
 -- ARGV  given_ms actor meta n instance epoch tasks places queue_max aging_setting
 -- `tasks` and `places` are passed to new_tasks (MessagePack).
@@ -15,6 +15,13 @@ if refusal then return refusal end
 
 for _, part in ipairs(parts) do part.options.depth = (t.options.depth or 0) + 1 end
 local _, first = new_tasks(parts, cmsgpack.unpack(places), aging_setting)
+-- A new task waits for its dependency's merge, but a part may belong to that very pull request.
+for _, part in ipairs(parts) do
+  for _, dependency in ipairs(part.open) do
+    local number, status = unpack(dependency)
+    if status == 'unmerged' then free_same_pull_request(number) end
+  end
+end
 local dependencies = redis.call('HGET', k_task(n), 'deps') or ''
 local last_holder = t.owner
 for part = first, first + #parts - 1 do

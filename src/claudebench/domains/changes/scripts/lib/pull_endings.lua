@@ -129,6 +129,7 @@ local function drop_pull_task(t, p, reason)
     end
   end
   cancel_task(t, cjson.encode(reason))
+  t.options.split_epoch = nil
   t.options.precedes_parts = nil
   store_options(t)
   -- If the parent is retried, it starts afresh, and must not wait for this part.
