@@ -229,7 +229,7 @@ def _describe_group(group: str, methods: list[Json]) -> str:
 
 
 def _group_name(group: str, client: str) -> str:
-    return f"{client.removesuffix('Client')}{group.title()}Commands"
+    return f"{client.removesuffix('Client')}{group.title().replace('_', '')}Commands"
 
 
 def commands_module(client: str) -> str:

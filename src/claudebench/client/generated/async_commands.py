@@ -887,7 +887,7 @@ class AsyncProblemCommands(AsyncCommandGroup):
         return await self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
-class AsyncPull_RequestCommands(AsyncCommandGroup):
+class AsyncPullRequestCommands(AsyncCommandGroup):
     """The commands `pull_request.*`. Right `person`: assign, deliver, record."""
 
     async def assign(
@@ -1675,9 +1675,9 @@ class AsyncClientCommands:
         return AsyncProblemCommands(self)
 
     @property
-    def pull_request(self) -> AsyncPull_RequestCommands:
+    def pull_request(self) -> AsyncPullRequestCommands:
         """The commands `pull_request.*`."""
-        return AsyncPull_RequestCommands(self)
+        return AsyncPullRequestCommands(self)
 
     @property
     def record(self) -> AsyncRecordCommands:

@@ -867,7 +867,7 @@ class ProblemCommands(CommandGroup):
         return self._run("problem.list", Problems, options, allWorkspaces=all_workspaces, limit=limit)
 
 
-class Pull_RequestCommands(CommandGroup):
+class PullRequestCommands(CommandGroup):
     """The commands `pull_request.*`. Right `person`: assign, deliver, record."""
 
     def assign(
@@ -1633,9 +1633,9 @@ class ClientCommands:
         return ProblemCommands(self)
 
     @property
-    def pull_request(self) -> Pull_RequestCommands:
+    def pull_request(self) -> PullRequestCommands:
         """The commands `pull_request.*`."""
-        return Pull_RequestCommands(self)
+        return PullRequestCommands(self)
 
     @property
     def record(self) -> RecordCommands:

@@ -120,6 +120,7 @@ def test_signals_and_jobs_are_no_process_ids(data_dir: Path) -> None:
 
 
 TYPED = {
+    **{f"pull_request.{verb}": "work --pull-requests" for verb in ("assign", "record", "deliver")},
     "agent.halt": "halt",
     "agent.resume": "resume",
     "change.reject": "review reject",
