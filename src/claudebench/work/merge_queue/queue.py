@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.records import RevisionClaim, ServerCall
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
     from claudebench.work.model import CheckResult
-    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 OPTIONS = (
     "-c", "i18n.commitEncoding=UTF-8", "-c", "user.useConfigOnly=true", "-c", "core.quotePath=false",
@@ -171,6 +171,11 @@ class MergeQueue:
         """Return the commits of a change that has left the series."""
         await self.refs.fetch_saved(change.saved_branch)
         return await read_commits(self.git, change.commits)
+
+    async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
+        """Delete the branch that kept a removed change, if the worktree that has just landed had its commits."""
+        if worktree.has_restored(change.commits):
+            await self.refs.delete_saved(change.saved_branch, change.commits[-1])
 
     async def verify(self, trial: CheckedCommit | None = None) -> CheckedSeries:
         """Make sure that work can land: commits can be signed, the branch can move, and the check passes now.

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.plan import CheckedSeries
     from claudebench.work.merge_queue.queue import NewRevision, QueueReporter
     from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.worktrees.worktrees import Worktrees
+    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
 
 @dataclass(slots=True, kw_only=True)
@@ -188,6 +188,14 @@ class PullRequestQueue(MergeQueue):
                 return [await self.history.extract_correction(*ids, self.refs.target_ref)]
         commits = await read_commits(self.git, change.commits)
         return [commit for commit in commits if commit.revision > change.merged_revision]
+
+    async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
+        """Delete the previous pull request's branch, once its late work has landed here."""
+        pull_request = await self._pull_requests.find(self._series)
+        if not pull_request or not pull_request.previous:
+            await super().delete_restored(change, worktree)
+        elif change.commits and worktree.files.record.restored:
+            await self.refs.delete_saved(branch_of(pull_request.previous), change.commits[-1])
 
     async def record_findings(self) -> PullBranchView:
         """Record the landings of a worker that was killed after its push, and return the view. This needs the turn."""

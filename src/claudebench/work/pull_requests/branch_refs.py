@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from claudebench.machine.project import Project
     from claudebench.work.git import Git
 
+TURNS_FOLDER = "pulls"  # has a folder with the lock files of each series
+
 
 class PullBranchRefs(LandingRefs):
     """The refs of one pull request's series and of its target."""
@@ -26,7 +28,7 @@ class PullBranchRefs(LandingRefs):
         super().__init__(git, common_dir, project, announce, branch_of(series))
         name = series.rpartition("/")[2]
         self.series = series
-        self.turn_folder = self.state_dir / "pulls" / name / "queue"
+        self.turn_folder = self.state_dir / TURNS_FOLDER / name / "queue"
         self.turn_lock = f"landing-{name}"
 
     async def read(self, *, strict: bool = True) -> Tips:

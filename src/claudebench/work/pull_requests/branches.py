@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from claudebench.errors import Stale
@@ -12,7 +13,9 @@ from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import SeriesEnded
 from claudebench.work.model import CheckResult
 from claudebench.work.pull_requests.branch_queue import PullRequestQueue
-from claudebench.work.pull_requests.model import PullRequestState
+from claudebench.work.pull_requests.branch_refs import TURNS_FOLDER
+from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX, PULL_SERIES_PREFIX, PullRequestState
+from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,7 +31,7 @@ if TYPE_CHECKING:
     from claudebench.work.pull_requests.model import PullRequestRecord
     from claudebench.work.worktrees.worktrees import Worktrees
 
-FILE_BYTES_MAX = 100_000
+SERIES_NAME = re.compile(r"t-[-0-9a-f]{1,40}")  # anybody with write access can push other names
 
 
 class BranchState(NamedTuple):
@@ -103,6 +106,7 @@ class PullRequestBranches:
         worktrees = await self._worktrees_for(self._worktrees.project.target)
         queue = MergeQueue(worktrees, self._client, self._reporter, self._call)
         target = await queue.refs.fetch_target()
+        await self._forget_ended(queue)
         await queue.screener.load_values()
         await queue.refs.require_push_access(await queue.replayer.write_empty(target))
         if trial:
@@ -110,16 +114,22 @@ class PullRequestBranches:
         is_tried = trial is not None and trial.commit == target
         return await queue.planner.require_passing_target(target, trusts_earlier_pass=is_tried)
 
+    async def _forget_ended(self, queue: MergeQueue) -> None:
+        """Remove this clone's refs and locks of the pull requests whose end another machine has handled."""
+        refs = await queue.git.run("for-each-ref", f"refs/remotes/{self._remote}/{PULL_BRANCH_PREFIX}")
+        names = {ref.rpartition("/")[2] for ref in refs.splitlines()}
+        names.update(folder.name for folder in (queue.refs.state_dir / TURNS_FOLDER).glob("*"))
+        series = [PULL_SERIES_PREFIX + name for name in names if SERIES_NAME.fullmatch(name)]
+        for record in await PullRequestRecords(self._call).find_many(series):
+            if not record.is_active:
+                ended = await self.open_queue(record)
+                await ended.refs.delete(merged_head="")
+
     async def read(self, record: PullRequestRecord) -> BranchState:
         """Fetch a pull request's branch and its target."""
         queue = await self.open_queue(record)
         tips = await queue.refs.read()
         return BranchState(tips.published, tips.target)
-
-    async def read_target_file(self, record: PullRequestRecord, path: str) -> str:
-        """Return the start of a file in the target as it was last fetched, or '' if there is no such file."""
-        queue = await self.open_queue(record)
-        return await queue.git.run("cat-file", "blob", f"{queue.refs.target_ref}:{path}", bytes_max=FILE_BYTES_MAX)
 
     async def recheck(self, record: PullRequestRecord, *, forge_sees_conflict: bool = False) -> BranchVerdict:
         """Check a branch on top of its target, once for each pair of tips. No task is reopened.

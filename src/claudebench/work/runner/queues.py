@@ -94,6 +94,8 @@ class SeriesQueues:
     async def open_queue(self, record: PullRequestRecord | None) -> MergeQueue:
         """Return the queue of an active pull request, or else the landing branch's."""
         if not record or not record.is_active:
+            # Work that builds on the landing branch stays there, and is pushed with it.
+            self.landed.holds_ci_files = bool(self.mode and self.landed.project.remote)
             return self.landed
         queue = await self.branches.open_queue(record)
         queue.is_repairing_target = self.landed.is_repairing_target

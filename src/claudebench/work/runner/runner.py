@@ -195,8 +195,8 @@ class MergeQueueRunner:
                 with returning_to_user(worktree):
                     await TaskRounds(attempt, worktree).run()
                 attempt.change = await self._read_change(job)
-                if earlier.saved_branch and attempt.change.is_done and worktree.has_restored(earlier.commits):
-                    await attempt.queue.refs.delete_saved(earlier.saved_branch, earlier.commits[-1])
+                if earlier.saved_branch and attempt.change.is_done:
+                    await attempt.queue.delete_restored(earlier, worktree)
                 await self._clean_up(attempt, worktree)
         except (Exception, asyncio.CancelledError):
             if worktree and not worktree.path.exists():  # it was removed, because it had no change
