@@ -5,11 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.forge.forge_workers import WORKSPACE, ForgeUser
 from tests.support.gitea import GiteaServer, HostedRepository, running_gitea
 from tests.support.github import GitHubEmulator, GitHubStandIn, running_emulator, running_stand_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import AsyncIterator, Iterator
+    from pathlib import Path
+
+    from claudebench.testing import Server
+
+pytest.register_assert_rewrite("tests.forge.ten_issues")
 
 
 @pytest.fixture(scope="session")
@@ -37,3 +43,11 @@ def github(github_emulator: GitHubEmulator) -> Iterator[GitHubStandIn]:
     """A repository on the emulator, behind a stand-in that checks each request."""
     with running_stand_in(github_emulator) as stand_in:
         yield stand_in
+
+
+@pytest.fixture
+async def forge_user(tmp_path: Path, hosted: HostedRepository, server: Server) -> AsyncIterator[ForgeUser]:
+    """A user with a server, who can start workers for the hosted repository."""
+    async with server.client(workspace=WORKSPACE, token=server.operator_token) as client:
+        with ForgeUser(tmp_path, hosted, server, client) as user:
+            yield user

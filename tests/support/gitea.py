@@ -286,11 +286,18 @@ class HostedRepository:
     def commit(self, branch: str, files: Mapping[str, str | None], message: str = "A person's change") -> str:
         """Push a commit as the owner, and return it. A new branch starts at `main`; None deletes a file."""
         start = branch if branch in self.branches() else "main"
-        git(self._checkout, "fetch", str(self.bare), start)
-        git(self._checkout, "reset", "--hard", "FETCH_HEAD")
-        commit = commit_files(self._checkout, files, message)
-        git(self._checkout, "push", self._url_for(OWNER), f"HEAD:refs/heads/{branch}")
-        return commit
+        while True:
+            base = self.tip(start)
+            git(self._checkout, "fetch", str(self.bare), start)
+            git(self._checkout, "reset", "--hard", "FETCH_HEAD")
+            commit = commit_files(self._checkout, files, message)
+            try:
+                git(self._checkout, "push", self._url_for(OWNER), f"HEAD:refs/heads/{branch}")
+            except subprocess.CalledProcessError:
+                if self.tip(start) == base:  # otherwise a worker has pushed first
+                    raise
+            else:
+                return commit
 
     def branches(self) -> list[str]:
         """Return the names of the branches."""
