@@ -49,7 +49,8 @@ if has_known_key(p, feedback.keys) then return {last_position(), 'known'} end
 local t = load_task(p.n)
 local is_review = feedback.kind == 'review'
 local is_outdated = not is_review and (p.head == '' or feedback.head ~= p.head)
-local is_wanted = p.state == 'open' and not p.is_dropped and t.status ~= 'cancelled'
+local is_waiting_branch = p.state == 'unopened' and feedback.kind == 'conflict'
+local is_wanted = (p.state == 'open' or is_waiting_branch) and not p.is_dropped and t.status ~= 'cancelled'
 if is_outdated or not is_wanted then return {last_position(), 'refused'} end
 if #p.delivered + #feedback.keys > DELIVERED_MAX then
   return refuse(LIMIT, p.url .. ' has had too much feedback; merge or close it',
