@@ -16,6 +16,7 @@ from http import HTTPStatus
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING, Any
 
+from tests.integration.repositories import git
 from tests.support.gitea import LABEL, OWNER, REVIEWER, STRANGER, WRITER, wait_until
 from tests.support.github_description import NODE_MODULES, load_description
 from tests.support.web_server import WebReply, scripted_web_server
@@ -71,6 +72,7 @@ class GitHubStandIn:
         self.statuses: list[int] = []
         self.violations: list[str] = []
         self.replies: dict[str, Callable[[WebRequest], WebReply]] = {}
+        self.bare: Path | None = None  # the git repository that has the pull requests' branches
         self._emulator = emulator
         self._path = f"/repos/{self.repository.full_name}"
         self._cloud = load_description("api.github.com")
@@ -122,9 +124,19 @@ class GitHubStandIn:
             reply = answer(request)
         elif request.path.endswith("/status"):
             reply = WebReply({"state": "pending", "statuses": []})
+        elif request.path.endswith("/check-runs") and self.bare:
+            reply = WebReply({"total_count": 0, "check_runs": []})
         else:
-            return self._emulator.send(request.method, request.target, request.body, request.headers["authorization"])
+            return self._forward(request)
         return replace(reply, body=self._cloud.complete_reply(request, reply))
+
+    def _forward(self, request: WebRequest) -> WebReply:
+        reply = self._emulator.send(request.method, request.target, request.body, request.headers["authorization"])
+        entries: list[Any] = reply.body if isinstance(reply.body, list) else [reply.body]
+        for entry in entries:
+            if self.bare and "head" in entry:  # the emulator has no git, and invents its commits
+                entry["head"]["sha"] = git(self.bare, "rev-parse", entry["head"]["ref"])
+        return reply
 
 
 @contextmanager

@@ -127,10 +127,11 @@ def call(tool: str) -> dict[str, Any]:
 
 
 async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine, tmp_path: Path) -> None:
-    """It has the port, options and variables of the last start, nothing of the agent, and no dead peer."""
+    """It has the last start's port, options and variables, nothing of the agent, no forge token and no dead peer."""
     (tmp_path / "mine.py").write_text("from claudebench import on\n@on('task.created')\ndef see(event): ...")
-    started = await machine.run("up", "--detach", "--app", "mine.py", CLAUDEBENCH_RETAIN_DAYS="9")
+    started = await machine.run("up", "--detach", "--app", "mine.py", CLAUDEBENCH_RETAIN_DAYS="9", GITEA_TOKEN="secret")
     assert started.code == 0, started.err
+    assert "GITEA_TOKEN" not in psutil.Process(machine.pid).environ()
     await machine.kill()
 
     replies = await asyncio.gather(*(machine.hook(PROMPT, CLAUDEBENCH_LIMITS="off", OF_AGENT="1") for _ in range(10)))
@@ -140,7 +141,7 @@ async def test_ten_prompts_start_one_server_as_the_user_left_it(machine: Machine
     assert machine.starter.read(STATE)["attempts"] == 1
     assert f"--app={tmp_path}/mine.py" in server.cmdline()
     assert server.environ()["CLAUDEBENCH_RETAIN_DAYS"] == "9"
-    assert server.environ().keys().isdisjoint({"CLAUDEBENCH_LIMITS", "OF_AGENT"})
+    assert server.environ().keys().isdisjoint({"CLAUDEBENCH_LIMITS", "OF_AGENT", "GITEA_TOKEN"})
     assert json.loads((await machine.run("halt", "--json")).out)["unconfirmed"] == []
     shown = (await machine.run("config", "show")).out
     assert f"app\t{tmp_path}/mine.py\tup --detach" in shown
