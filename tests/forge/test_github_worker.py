@@ -63,7 +63,7 @@ def backlog(tmp_path: Path, server: Server, client: RawClient, github: GitHubSta
     github.bare = backlog.add_remote()
     git(backlog.shop, "remote", "set-url", "origin", github.repository.url)
     git(backlog.shop, "config", f"url.{github.bare}.insteadOf", github.repository.url)
-    backlog.program = backlog.program[:-1]
+    backlog.program = (*backlog.program[:-1], "touch $task")
     backlog.variables |= dict.fromkeys(TOKEN_VARIABLES, token_of(WRITER))
     backlog.variables |= {"GH_HOST": github.repository.site, "CLAUDEBENCH_TOKEN": server.operator_token}
     return backlog
@@ -80,7 +80,7 @@ async def test_no_program_of_a_worker_sees_the_token(backlog: Backlog, github: G
     hook.chmod(0o755)
     # A forked worker would not have the tokens in the memory that /proc shows.
     command = [sys.executable, "-m", "claudebench", "work", *OPTIONS, "--no-sandbox", "--until-empty", *backlog.address]
-    command += ["--setup", "sh ~/spy setup", "--check", "sh ~/spy check", *backlog.program, "sh ~/spy agent; touch new"]
+    command += ["--setup", "sh ~/spy setup", "--check", "sh ~/spy check", "--", "sh", "-c", "sh ~/spy agent; touch new"]
     environment = {**os.environ, **backlog.variables, "TEST_PID": str(os.getpid())}
     worker = await asyncio.create_subprocess_exec(
         *command, cwd=backlog.shop, env=environment, stdout=PIPE, stderr=STDOUT

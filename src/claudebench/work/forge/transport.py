@@ -18,7 +18,6 @@ from urllib.request import getproxies, proxy_bypass
 
 import httpcore2
 
-from claudebench import __version__
 from claudebench.work.forge.model import ForgeError
 
 if TYPE_CHECKING:
@@ -54,7 +53,7 @@ class ForgeTransport:
     ) -> ForgeReply:
         """Send one request. With `tail_bytes`, the reply may have any length, and only its end is kept."""
         host = _secure_host(url)
-        all_headers = [("Host", host), ("User-Agent", f"claudebench/{__version__}"), *headers.items()]
+        all_headers = [("Host", host), ("User-Agent", "claudebench"), *headers.items()]
         extensions = {"timeout": {"connect": CONNECT_TIMEOUT_S}}
         pool = self._pool_for(url)
         try:
