@@ -18,6 +18,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.discovery import connect, parse_issue_url
 from claudebench.work.forge.model import ForgeError
 from claudebench.work.issues.questions import INVITATION
+from claudebench.work.issues.records import list_open_issues
 from claudebench.work.issues.sync import IssueSync
 from claudebench.work.model import LANDED
 from claudebench.work.pull_requests.records import PullRequestRecords
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
+    from tests.forge.forge_workers import ForgeUser
     from tests.integration.command_line import CommandResult
     from tests.support.gitea import GiteaServer, HostedRepository
 
@@ -279,3 +281,30 @@ async def test_pushed_commit_closes_its_issue(
     wait_until(lambda: hosted.issue(1)["state"] == "closed")
     await tracker.worker().run_pass()
     assert await tracker.column("status") == ["completed"]
+
+
+async def test_label_withdraws_and_revives_pull_request(forge_user: ForgeUser) -> None:
+    """Unlabelling closes the pull request, and relabelling brings a new one, unless a person has closed it."""
+    hosted = forge_user.hosted
+    number = hosted.open_issue("Wanted", "WRITE wanted work")
+    forge_user.work("--issues", LABEL, "--pull-requests")
+    first = await forge_user.pull_of(await forge_user.task_of(number))
+    hosted.remove_label(number)
+    await forge_user.pull_of(first.task_id, "closed")
+    assert hosted.pull(first.number)["state"] == "closed"
+
+    hosted.add_label(number)
+    second = await forge_user.pull_of(first.task_id)
+    assert second.branch != first.branch
+    assert hosted.read("wanted", second.branch) == "work"
+
+    async def is_withdrawn() -> bool:
+        return not await list_open_issues(forge_user.call, second.repository)
+
+    hosted.close(second.number)
+    hosted.remove_label(number)
+    await forge_user.wait_for(is_withdrawn)
+    await forge_user.pull_of(first.task_id, "closed")
+    hosted.add_label(number)
+    revived = await forge_user.wait_for(lambda: list_open_issues(forge_user.call, second.repository))
+    assert revived[number].task_status == "cancelled"
