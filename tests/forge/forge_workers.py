@@ -127,7 +127,7 @@ class ForgeUser:
         self.workers.append(ForgeWorker(clone, command, environment | self._variables | variables))
         return self.workers[-1]
 
-    async def call(self, method: str, **params: Any) -> Any:
+    async def call(self, method: str, /, **params: Any) -> Any:
         """Call the server with the user's token. Several coroutines can share the connection."""
         async with self._client_turn:
             return await self._client.call(method, **params)

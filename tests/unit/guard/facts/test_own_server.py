@@ -132,6 +132,10 @@ TYPED = {
     "change.submit": "task takeover",
     "delivery.pause": "event delivery pause",
     "delivery.resume": "event delivery resume",
+    "issue.import": "work --issues",
+    "issue.withdraw": "work --issues",
+    "issue.get_text": "review allow",
+    "issue.approve": "review allow",
     "record.list_workspaces": "data record verify",
 }
 GROUPS = {
