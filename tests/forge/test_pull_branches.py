@@ -9,7 +9,9 @@ import pytest
 from tests.forge.branch_shop import BranchShop, open_branch_shop
 from tests.integration.repositories import commit_files, git
 
+from claudebench.testing import eventually
 from claudebench.work.pull_requests.branch_refs import PullBranchRefs
+from claudebench.work.runner.target_repair import TargetRepair
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -291,6 +293,22 @@ async def test_hooks_and_signatures_in_a_conflict(shop: BranchShop) -> None:
     assert (shop.home / "hooked").exists()
     assert git(shop.host, "diff", "--name-only", f"{branch}^", branch) == "more"
     assert all("gpgsig" in git(shop.host, "cat-file", "commit", commit) for commit in shop.commits(branch)[:2])
+
+
+async def test_a_running_worker_continues_after_the_repairs_merge(
+    shop: BranchShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It claims only the repair task until the remote's target passes."""
+    monkeypatch.setattr("claudebench.work.runner.runner.REPAIR_CHECK_FIRST_S", 0)
+    shop.commit("main", {"bad": ""})
+    loop = Mock()
+    TargetRepair(shop.runner).begin(loop, "t-1", Mock())
+    await shop.wait_for_file("checks")
+    assert loop.only_task == "t-1"
+
+    shop.commit("main", {"bad": None})
+
+    await eventually(lambda: not loop.only_task)
 
 
 async def test_lfs_objects_reach_another_machine(shop: BranchShop) -> None:

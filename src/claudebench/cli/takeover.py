@@ -212,7 +212,10 @@ class TerminalTakeover:
             return 1
         if task["metadata"].get("worktree"):
             output.print_note(f"To land any later edits, too: claudebench task takeover {self._task_id} --submit")
-        output.print_note("To read and merge it: claudebench review --web")
+        if self._client.call("pull_request.list", ids=[self._task_id])["pullRequests"]:
+            output.print_note(f"It is pushed. To find its pull request: claudebench task why {self._task_id}")
+        else:
+            output.print_note("To read and merge it: claudebench review --web")
         if dependents:
             output.print_note(f"{list_names(dependents)} can build on it. If no worker is running: claudebench work")
         if not self._started_in.exists():

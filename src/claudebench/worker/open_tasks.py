@@ -72,13 +72,13 @@ async def find_missing_agents(client: AsyncClient, registration: Mapping[str, An
 
 
 async def expects_task(
-    client: AsyncClient, registration: Mapping[str, Any], skipped_agents: Collection[str] = ()
+    client: AsyncClient, registration: Mapping[str, Any], skipped_agents: Collection[str] = (), only_task: str = ""
 ) -> bool:
     """Return whether this instance may soon get a task, so that it is worth waiting.
 
     That is the case if a suitable task is due within 15 minutes and depends only on tasks that workers are running.
     A suitable task that another worker is running counts too, because that worker may die.
-    A task whose agent is in `skipped_agents` does not count.
+    A task whose agent is in `skipped_agents` does not count. With `only_task`, no other task counts.
 
     Only instances with a `deadAfterMs` as short as ours count as workers. A user or a session can hold a task for days.
     """
@@ -91,7 +91,7 @@ async def expects_task(
 
     def is_expected(task: Mapping[str, Any]) -> bool:
         """Return whether this instance may soon get the task. A running one counts, because its worker may die."""
-        if task.get("agent") in skipped_agents:
+        if task.get("agent") in skipped_agents or only_task not in {"", task["id"]}:
             return False
         if task["status"] == "in_progress":
             return task["id"] in running

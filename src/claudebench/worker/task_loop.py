@@ -205,7 +205,9 @@ class TaskLoop:
 
     async def expects_task(self) -> bool:
         """Return whether this loop may soon get a task."""
-        return self.is_source_busy() or await expects_task(self._client, self._registration, self.skipped_agents)
+        if self.is_source_busy():
+            return True
+        return await expects_task(self._client, self._registration, self.skipped_agents, self.only_task)
 
     def throttle(self, jobs_max: int | None, *, is_awaited: bool = True) -> None:
         """Claim only while fewer than `jobs_max` jobs run. 0 pauses the loop, and None removes the limit.
