@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import os
+import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.forge.forge_workers import WORKSPACE, ForgeUser
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
 from tests.support.gitea import LABEL, STRANGER, WRITER
+from tests.support.terminal import open_terminal
 from tests.support.timeouts import timeouts_env
 
 if TYPE_CHECKING:
@@ -107,6 +111,39 @@ async def test_review_decides_about_pull_requests(terminal: ForgeTerminal, hoste
     assert "not looked after" in (await terminal.type("review")).out
     await terminal.work("--pull-requests")
     assert [pull["state"] for pull in hosted.pulls()] == ["closed"]
+
+
+async def test_stepping_through_pull_requests(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
+    """`review -i` asks about an outsider's issue, and offers neither approval nor merge for a pull request."""
+    hosted.open_issue("Accept durations")
+    hosted.open_issue("Add a miner", by=STRANGER)
+    await terminal.work(*BOTH)
+    home = str(terminal.clone.parent)
+    environment = {"PATH": os.environ["PATH"], "HOME": home, "XDG_CONFIG_HOME": home, "GIT_PAGER": "cat"}
+    command = (sys.executable, "-m", "claudebench", "review", "-i", "--url", terminal.server.url, "--workspace", "shop")
+
+    async with open_terminal(command, environment, terminal.clone, columns=100, rows=30) as screen:
+        await screen.shows("Approve it?")
+        await screen.press("n\n")
+        await screen.shows("[q]uit")
+        assert "pull request #3" in screen.text
+        assert "[a]pprove" not in screen.text
+        await screen.press("s\n")
+        assert await screen.process.wait() == 0
+
+
+async def test_a_worker_outlasts_an_outage(hosted: HostedRepository, server: Server, tmp_path: Path) -> None:
+    """An outage and its end are reported once each, and a task that was created meanwhile gets its pull request."""
+    async with server.client(workspace=WORKSPACE) as client:
+        with ForgeUser(tmp_path, hosted, server, client) as user:
+            user.work(*BOTH)
+            await user.wait_for(lambda: "with the label" in user.output)
+            with hosted.gitea.down():
+                await client.call("task.create", text="WRITE list more")
+                await user.wait_for(lambda: "nothing is lost" in user.output and "started" in user.output)
+            await user.pull_of("t-1")
+            await user.wait_for(lambda: "is available again" in user.output)
+            assert user.output.count("nothing is lost") == user.output.count("is available again") == 1
 
 
 async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: HostedRepository, tmp_path: Path) -> None:
