@@ -142,7 +142,7 @@ async def test_a_worker_outlasts_an_outage(hosted: HostedRepository, server: Ser
                 await client.call("task.create", text="WRITE list more")
                 await user.wait_for(lambda: "nothing is lost" in user.output and "started" in user.output)
             await user.pull_of("t-1")
-            await user.wait_for(lambda: "is available again" in user.output)
+            await user.wait_for(lambda: "agents are idle, and polling continues: 1 pull request is open" in user.output)
             assert user.output.count("nothing is lost") == user.output.count("is available again") == 1
 
 

@@ -170,7 +170,9 @@ class ForgePoller:
         """Announce the problems that are new, or that all have ended."""
         for kind, sentence in problems.items():
             if kind not in self._problems:
-                self._announce("forge problem", f"{sentence.rstrip('.')} · agents continue, and nothing is lost")
+                self._announce(
+                    "forge problem", f"{sentence.rstrip('.')} · running agents continue, and nothing is lost"
+                )
         if problems and not self._problems:
             self._failing_since_s = monotonic()
         elif self._problems and not problems:

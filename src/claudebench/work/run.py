@@ -350,6 +350,7 @@ async def _start_merge_queue(
                 await runner.hooks.announce_start(worktrees.check_path)
                 if forge:
                     loop.is_source_busy = forge.catch_up
+                    run_end.keeps_polling = not plan.until_empty
                 if not runner.queues.mode:
                     await _report_unattended(client, reporter)
                 async with (

@@ -8,6 +8,7 @@ from uuid import uuid4
 
 import pytest
 import pytest_asyncio
+from msgspec.structs import replace
 from tests.support.sample_pull_requests import SHOP, add_issue, add_pull_request
 
 from claudebench.client.async_client import AsyncClient
@@ -15,8 +16,8 @@ from claudebench.testing import eventually
 from claudebench.work import forge_poller
 from claudebench.work.forge.model import ForgeError
 from claudebench.work.forge_poller import ForgeDuty, ForgePoller
-from claudebench.work.issues.model import IssueRecord
-from claudebench.work.review.forge_links import forge_lock_name, link_issue
+from claudebench.work.pull_requests.model import PullRequestRecord, PullRequestState
+from claudebench.work.review.forge_links import forge_lock_name, link_pull_request
 from claudebench.work.review.run_end import RunEndReporter
 
 if TYPE_CHECKING:
@@ -121,8 +122,8 @@ async def test_a_finished_task_causes_a_pass(user: AsyncClient, shared: Server) 
 
 async def test_only_a_web_address_becomes_a_link() -> None:
     """A forge cannot put a script, a login or a control character into a link."""
+    record = PullRequestRecord(
+        series="s", task_id="t-1", repository=SHOP.key, target="main", branch="b", state=PullRequestState.OPEN
+    )
     for url in ("javascript:alert(1)//https://a/b", "https://github.com@evil.example/", "https://a/\x1b[2J", "//a/b"):
-        issue = IssueRecord(
-            repository=SHOP.key, number=1, url=url, reference="#1", task_id="t-1", task_status="pending", member=""
-        )
-        assert link_issue(issue).url == ""
+        assert link_pull_request(replace(record, url=url)).url == ""

@@ -49,6 +49,7 @@ class RunEndReporter:
         self._began_s = monotonic()
         self._worked_s: float | None = None  # when the last attempt ended, unless that has been reported
         self._has_reported = False
+        self.keeps_polling = False  # the idle worker still follows a forge, so it must not seem to have exited
 
     def record_attempt(self, job: Job) -> None:
         """Record that an attempt has just ended."""
@@ -66,6 +67,9 @@ class RunEndReporter:
 
     async def finish(self, *, is_stopped: bool) -> None:
         """Report the end of the worker, unless there is no news. The user who has stopped it needs no notification."""
+        if self.keeps_polling:  # its reports so far have not listed the pull requests
+            self.keeps_polling = False
+            self._has_reported = False
         if self._worked_s is not None or not self._has_reported:
             with suppress(ClaudeBenchError):
                 await self._report(notifies=not is_stopped)
@@ -91,8 +95,9 @@ class RunEndReporter:
         if notifies and worked_s is not None:
             idle_ms = round((monotonic() - worked_s) * 1000)
             await self._client.call("change.end_run", summary=summary, idleMs=idle_ms, timeout_s=REPLY_WITHIN_S)
-        self._show(f"the run has ended: {summary.describe()}")
-        if pull_requests:
+        headline = "agents are idle, and polling continues" if self.keeps_polling else "the run has ended"
+        self._show(f"{headline}: {summary.describe()}")
+        if pull_requests and not self.keeps_polling:
             await self._show_pull_requests(pull_requests)
         for tasks in unserved:
             self._show(f"{tasks.describe()}; type: {tasks.command}")
