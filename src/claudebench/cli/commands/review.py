@@ -113,9 +113,9 @@ def drop(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
 @with_client
 @json_option
 def allow(client: TerminalClient, id_: str, yes: bool, json: bool) -> None:
-    """Allow a change with a secret, a huge file or a CI file, or an outsider's issue.
+    """Allow a stopped change, or an outsider's issue.
 
-    It shows the findings or the issue's text, and asks first. Any other finding stops the change again.
+    It shows the secret, huge file, CI file or text, and asks first. Any other finding stops the change again.
     """
     from claudebench.cli.review.steps import open_review
 
