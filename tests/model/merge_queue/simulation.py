@@ -136,6 +136,8 @@ class SimulatedProcess(asyncio.SelectorEventLoop):
         """Call a command of the server, as `AsyncClient.call` does."""
         if method == "lock.acquire" and "timeoutMs" in params:  # this would block the holder too; the caller retries
             return await asyncio.sleep(LOCK_POLL_S)
+        if method == "pull_request.list":  # it finds nothing here, so it is no step
+            return self._client.call(method, **params)
         await self.step(f"before {method}")
         reply = self._client.call(method, **msgspec.to_builtins(params))
         if method == "lock.acquire" and reply["held"]:
