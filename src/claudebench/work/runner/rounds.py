@@ -78,7 +78,7 @@ class TaskRounds:
         self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
         self._is_at_tip = worktree.is_new and not self._queue.list_conflicts(worktree.base)
-        self._is_conflict_reported = False
+        self._is_conflict_reported = bool(self._queue.list_conflicts(worktree.base))  # by the poller
         self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
 
     async def run(self) -> None:
