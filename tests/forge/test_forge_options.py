@@ -113,6 +113,16 @@ async def test_review_decides_about_pull_requests(terminal: ForgeTerminal, hoste
     assert [pull["state"] for pull in hosted.pulls()] == ["closed"]
 
 
+async def test_a_ci_file_can_be_read_first(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
+    """Review shows the unmasked diff of a stopped change, and `review allow` names the command that pushes it."""
+    hosted.open_issue("Add CI")
+    agent = ("--", "sh", "-c", "mkdir -p .github/workflows; echo 'password: Ab3dEf7hIj' > .github/workflows/a.yml")
+    await terminal.type("work", "--until-empty", "--check", "true", *BOTH, program=agent)
+
+    assert "+password: Ab3dEf7hIj" in (await terminal.type("review", "t-1")).out
+    assert "claudebench work --pull-requests" in (await terminal.type("review", "allow", "t-1", "--yes")).out
+
+
 async def test_stepping_through_pull_requests(terminal: ForgeTerminal, hosted: HostedRepository) -> None:
     """`review -i` asks about an outsider's issue, and offers neither approval nor merge for a pull request."""
     hosted.open_issue("Accept durations")

@@ -95,7 +95,10 @@ async def read_one(client: Client, series: ReviewedSeries | None, name: str) -> 
     change = find_change(client, series, name)
     item = _read_local_item(series, change)
     if item.is_for_pull_request:  # its commits are not on the landing branch
-        return await _build_overview(client, series, [item])
+        overview = await _build_overview(client, series, [item])
+        if series and item.pull_request and item.group == "stopped":
+            await _load_stopped_work(series.queue, item, item.pull_request.target)
+        return overview
     in_git = await _find_commits(series, change.record) if series and change.record else None
     if series and in_git:
         await _load_commits(series.queue, item, in_git, FULL_DIFF_BYTES_MAX)
@@ -207,6 +210,17 @@ async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
         commit = await queue.git.resolve(f"refs/heads/{item.branch}")
         # The landing branch may have been rebuilt since the work began.
         base = await queue.git.run("merge-base", "--fork-point", LOCAL_LANDED_REF, commit)
+        _replace_content(item, await describe_change(queue.git, queue.project, [(base, commit)], FULL_DIFF_BYTES_MAX))
+
+
+async def _load_stopped_work(queue: MergeQueue, item: ReviewItem, target: str) -> None:
+    """Load what a pull request would have once the user allows it. The stored diff is masked, or withheld."""
+    from claudebench.work.pull_requests.branches import find_remote  # noqa: PLC0415 - only with a forge
+
+    with suppress(GitError, ValueError):  # another clone has the work, or its branch name has a null byte
+        remote = await find_remote(queue.git, queue.project)
+        commit = await queue.git.resolve(f"refs/heads/{item.branch}")
+        base = await queue.git.run("merge-base", f"refs/remotes/{remote}/{target}", commit)
         _replace_content(item, await describe_change(queue.git, queue.project, [(base, commit)], FULL_DIFF_BYTES_MAX))
 
 
