@@ -37,6 +37,10 @@ FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc
 LFS_PATHS_MAX = 200  # of one download
 LFS_REFUSAL = re.compile(r"\((missing|corrupt)\)|missing object|unable to find source|\[(413|422)\]", re.IGNORECASE)
 """Matches the reasons for a failed LFS upload that concern an object, and not the connection."""
+OUTAGE = re.compile(
+    r"Failed to connect|Could not resolve host|Connection (refused|reset|timed out)|Network is unreachable"
+    r"|Empty reply from server|returned error: 50[234]"
+)
 NO_PROMPTS = {
     "GIT_TERMINAL_PROMPT": "0", "GCM_INTERACTIVE": "never", "SSH_ASKPASS_REQUIRE": "never", "SSH_ASKPASS": "",
     "LC_ALL": "C",
@@ -338,6 +342,8 @@ class LandingRefs:
                 await self._git.run(*arguments, env=NO_PROMPTS)
         except (GitError, TimeoutError) as error:
             output = str(error) or "no reply"
+            if outage := OUTAGE.search(output):
+                raise MergeQueuePaused(f"The remote {self._remote} cannot be reached ({outage[0].lower()}).") from None
             reason = (
                 f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
                 f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."

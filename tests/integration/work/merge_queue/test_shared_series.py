@@ -84,6 +84,15 @@ async def test_the_remote_forbids_force_pushes(team: Team, how: str) -> None:
         await one.land("t-1", {"x": "better"})
 
 
+async def test_the_remote_is_down(team: Team) -> None:
+    """An outage is not blamed on the user's rights."""
+    _, one, _ = team
+    one.git("remote", "set-url", "origin", "http://127.0.0.1:1/shop.git")
+    one.git("config", "http.proxy", "")
+    with pytest.raises(MergeQueuePaused, match=r"origin cannot be reached \(failed to connect\)\.$"):
+        await one.queue.tip()
+
+
 async def test_a_stale_clone_after_a_drop(team: Team) -> None:
     """A clone that pushes an old landing branch does not bring a dropped change back."""
     remote, one, two = team
