@@ -83,6 +83,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         failures: the number of rounds that ended with a failed check or with leftover conflict markers.
         revision: the revision that was last submitted from this worktree.
         submitted: that revision's snapshot commit, while it is queued or has landed.
+        landed_revision: the change's landed revision when the last attempt began here; None before the first.
         dropped_revision: the latest dropped revision whose work has been taken out of this worktree.
         folder: where the agent runs, relative to the worktree.
         takeover_start: the commit after which the user's own commits begin; '' once an agent has continued.
@@ -105,6 +106,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     failures: int = 0
     revision: int = 0
     submitted: str = ""
+    landed_revision: int | None = None
     dropped_revision: int = 0
     folder: str = ""
     takeover_start: str = ""

@@ -98,6 +98,24 @@ async def test_another_clone_revises_in_a_new_conversation(backlog: Backlog) -> 
     assert (backlog.count_conversations("t-1"), backlog.files) == (2, ["final", "list", "news"])
 
 
+async def test_a_revision_leaves_out_an_abandoned_attempt(backlog: Backlog) -> None:
+    """Once another clone has landed the task, this clone's unfinished work moves to a backup branch."""
+    backlog.add_remote()
+    first = backlog.shop
+    await backlog.add("touch run-$(grep -c . ~/runs); started 2 || report question Which")
+    await backlog.work(check="")
+    await backlog.decide("task.answer", "t-1", text="This")
+    backlog.shop = backlog.clone("other")
+    await backlog.work(check="")
+    await backlog.reject("t-1")
+    backlog.shop = first
+
+    await backlog.work(check="")
+
+    assert backlog.files == ["list", "run-2", "run-3"]
+    assert git(first, "log", "--branches=claudebench/*-kept-*", "--", "run-1")
+
+
 async def test_another_clone_replays_evicted_changes(backlog: Backlog) -> None:
     """They come from their saved branches on the remote, which are deleted after the landing."""
     host = backlog.add_remote()

@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from claudebench.work.change import ChangeRecord
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.model import RoundState
     from claudebench.work.worktrees.worktrees import Worktree
 
 
@@ -26,16 +27,24 @@ def inherit_conversation(queue: MergeQueue, worktree: Worktree, change: ChangeRe
 
 
 async def exclude_old_work(worktree: Worktree, change: ChangeRecord) -> None:
-    """Keep work that has landed or was dropped from being applied again, if its worktree has outlived it."""
+    """Keep landed, dropped or superseded work from being applied again, if its worktree has outlived it."""
     state = worktree.state
     if state.submitted and state.revision == change.landed_revision:
         worktree.exclude(state.submitted)
-    if state.dropped_revision < change.dropped_revision:
+    if state.dropped_revision < change.dropped_revision or _is_superseded(state, change):
         await worktree.discard()
         state.dropped_revision = change.dropped_revision
         state.feedback = {}
     state.submitted = ""
+    state.landed_revision = change.landed_revision
     worktree.save_state()
+
+
+def _is_superseded(state: RoundState, change: ChangeRecord) -> bool:
+    """Return whether another clone has done and landed what an agent began here. The user's own work always stays."""
+    if state.landed_revision is None or state.is_open_to_user:
+        return False
+    return change.landed_revision > max(state.landed_revision, state.revision)
 
 
 async def read_evicted(queue: MergeQueue, worktree: Worktree, change: ChangeRecord) -> list[SeriesCommit]:
