@@ -140,6 +140,17 @@ async def test_an_old_revision_is_merged_after_the_fold(shop: Shop) -> None:
     assert shop.new_files("main") == ["x"]
 
 
+async def test_an_old_revision_brings_a_deleted_file_back(shop: Shop) -> None:
+    """If the target gets a file that a second commit has withdrawn, the user decides about the change."""
+    await shop.land("t-1", {"x": "x", "debug": ""})
+    old_tip = await shop.land("t-2", edited(l5="two"))
+    await shop.reject("t-1")
+    await shop.land("t-1", {"debug": None, **edited(l5="corrected")})
+    shop.git("merge", old_tip)
+    await shop.queue.tip()
+    assert (await shop.change("t-1")).state == "set_aside"
+
+
 async def test_unaccepted_work_on_the_target(shop: Shop) -> None:
     """Rejected and dropped work that the user merges by hand is reported once."""
     _, old_tip = await shop.land_each("x", "y")
