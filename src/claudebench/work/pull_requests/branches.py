@@ -141,7 +141,7 @@ class PullRequestBranches:
             view = await queue.read()
             trial = view.trial
             verdict = self._verdicts.get(record.series)
-            if not verdict or (verdict.head, verdict.target) != (trial.head, trial.target):
+            if not verdict or verdict.kind == "skipped" or (verdict.head, verdict.target) != (trial.head, trial.target):
                 await queue.require_open(view)
                 verdict = await _judge(queue, trial)
                 self._verdicts[record.series] = verdict

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 AT_LIMIT = "too many pull requests are open; merge or close one, or raise --max-pull-requests"
 CHECKING = "its branch is being checked on top of the target"
+REPAIRING = "its branch is being repaired, because the target has moved"
+TARGET_FAILS = "the target branch fails the check by itself"
 OPENING = "it is being opened"
 
 
@@ -29,8 +31,11 @@ def may_exist(record: PullRequestRecord) -> bool:
 
 
 def takes_slot(record: PullRequestRecord) -> bool:
-    """Return whether a pull request counts towards the limit: it is open, or about to be opened."""
-    return record.is_active and (may_exist(record) or record.reason == CHECKING)
+    """Return whether a pull request counts towards the limit: it is open, or about to be opened.
+
+    Otherwise, one free slot would have every waiting branch checked and repaired, and again after each merge.
+    """
+    return record.is_active and (may_exist(record) or record.reason in {CHECKING, REPAIRING, TARGET_FAILS})
 
 
 async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
@@ -46,12 +51,21 @@ async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
     elif is_cancelled(record):
         await close_unwanted(tracked)
     elif not record.is_ready:
-        await tracked.store(reason="")
+        await tracked.store(reason=REPAIRING if await _is_being_repaired(tracked) else "")
     elif not has_slot:
         await tracked.recheck.stop()
         await tracked.report_problem(AT_LIMIT)
     else:
         await _check_and_open(tracked)
+
+
+async def _is_being_repaired(tracked: TrackedPull) -> bool:
+    """Return whether a repair has begun, and can continue without the user."""
+    record = tracked.record
+    if record.reason != REPAIRING or record.task_status == "failed":
+        return False
+    task = await tracked.call("task.get", id=record.task_id)
+    return "question" not in task and not task.get("blocked")
 
 
 async def _check_and_open(tracked: TrackedPull) -> None:
@@ -73,10 +87,10 @@ async def _check_and_open(tracked: TrackedPull) -> None:
     elif verdict.kind == "passed":
         await _create(tracked, view)
     elif cause := tracked.read_verdict(verdict):
-        await tracked.store(head=verdict.head, reason="")
+        await tracked.store(head=verdict.head, reason=REPAIRING)
         await tracked.send_back([cause])
     elif verdict.kind == "skipped":
-        await tracked.report_problem(f"{target} fails the check by itself")
+        await tracked.report_problem(TARGET_FAILS)
     else:
         await tracked.report_problem(f"its branch still does not pass on top of {target}")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from time import monotonic
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -10,6 +11,8 @@ if TYPE_CHECKING:
 
     from claudebench.work.pull_requests.branches import BranchState, BranchVerdict, PullRequestBranches
     from claudebench.work.pull_requests.model import PullRequestRecord
+
+SKIPPED_RETRY_S = 900  # a failing target can recover without a commit, as when a database is back
 
 
 class BranchRecheck:
@@ -24,6 +27,7 @@ class BranchRecheck:
         self._on_ready = on_ready
         self._running: asyncio.Task[BranchVerdict] | None = None
         self._verdict: BranchVerdict | None = None
+        self._retry_at_s = 0.0
         self._forge_saw_conflict = False
 
     @property
@@ -37,17 +41,20 @@ class BranchRecheck:
         """Return the verdict for these tips, or start the check and return None. Raise a finished check's error."""
         if self.is_busy:
             return None
+        now_s = monotonic()
         if finished := self._running:
             self._running = None
             self._verdict = None
             self._verdict = finished.result()
+            self._retry_at_s = now_s + SKIPPED_RETRY_S
             # A busy target can move during every check. That must not keep a branch from being opened.
             if not record.number and self._verdict.kind == "passed" and self._verdict.head == tips.head:
                 return self._verdict
         verdict = self._verdict
         if verdict and (verdict.head, verdict.target) == tips:
             may_need_push = verdict.kind == "passed" and forge_sees_conflict and not self._forge_saw_conflict
-            if not may_need_push:
+            needs_retry = verdict.kind == "skipped" and not record.number and now_s > self._retry_at_s
+            if not may_need_push and not needs_retry:
                 return verdict
         self._forge_saw_conflict = forge_sees_conflict
         self._running = asyncio.create_task(self._check(record))
@@ -63,7 +70,7 @@ class BranchRecheck:
     async def _check(self, record: PullRequestRecord) -> BranchVerdict:
         async with self._turn:
             verdict = await self._branches.recheck(record, forge_sees_conflict=self._forge_saw_conflict)
-        is_as_before = verdict.kind == "passed" and record.number
-        if verdict.kind != "skipped" and not is_as_before:
+        is_as_before = verdict.kind in {"passed", "skipped"} and record.number
+        if verdict.head and not is_as_before:
             self._on_ready()
         return verdict

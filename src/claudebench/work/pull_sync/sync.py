@@ -15,7 +15,7 @@ from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesEnded
 from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.pull_sync.following import follow_pull_request
-from claudebench.work.pull_sync.opening import may_exist, open_when_ready, takes_slot
+from claudebench.work.pull_sync.opening import OPENING, may_exist, open_when_ready, takes_slot
 from claudebench.work.pull_sync.rechecks import BranchRecheck
 from claudebench.work.pull_sync.tracked import TrackedPull
 
@@ -80,7 +80,7 @@ class PullRequestSync:
         records = await self._records.list_active(self._forge.repository.key, writable=True)
         await self._forget_all_except({record.series for record in records})
         # Existing pull requests come first, so that a merge frees its slot in the same pass.
-        records.sort(key=lambda record: not may_exist(record))
+        records.sort(key=lambda record: (not may_exist(record), not takes_slot(record)))
         slots_taken = 0
         for record in records:
             tracked = await self._track(record)
@@ -103,6 +103,9 @@ class PullRequestSync:
         except PROBLEMS as error:
             if isinstance(error, ForgeError) and error.is_temporary:
                 await self._forge.check_access()  # raises in an outage, but not if only this pull request fails
+                if tracked.record.reason == OPENING:  # it may have been created, which the record must keep showing
+                    tracked.show_problem(str(error))
+                    return
             await tracked.report_problem(str(error))
 
     async def _track(self, record: PullRequestRecord) -> TrackedPull:

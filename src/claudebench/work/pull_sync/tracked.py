@@ -83,11 +83,15 @@ class TrackedPull:
         """Show a line on the user's screen."""
         self.on_event(self.issue.reference if self.issue else self.record.task_id, event, self.mask(text))
 
-    async def report_problem(self, problem: str) -> None:
-        """Show a problem once, and store it for `task why`."""
+    def show_problem(self, problem: str) -> None:
+        """Show a problem once."""
         if problem != self.last_problem:
             self.last_problem = problem
             self.report("waits", problem)
+
+    async def report_problem(self, problem: str) -> None:
+        """Show a problem once, and store it for `task why`."""
+        self.show_problem(problem)
         with suppress(Stale, NotFound):
             await self.store(reason=self.mask(problem))
 
