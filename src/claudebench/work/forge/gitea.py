@@ -224,6 +224,7 @@ class GiteaForge(RestForge):
             state="needs_person" if status.description == CANCELLED else state,
             url=url,
             summary=status.description or "",
+            ended_at=status.updated_at.timestamp(),
         )
 
     async def _make_line_comment(self, comment: _GiteaLineComment) -> ForgeLineComment:

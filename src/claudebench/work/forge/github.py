@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from datetime import datetime
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -71,6 +72,7 @@ class _GitHubRun(RestEntry, kw_only=True):
     status: str | None = None
     conclusion: str | None = None
     html_url: str | None = None
+    completed_at: datetime | None = None
 
     def as_job(self, job_id: str, summary: str = "", log_id: int = 0) -> CiJob:
         result = self.conclusion if self.status == "completed" else self.status
@@ -81,6 +83,7 @@ class _GitHubRun(RestEntry, kw_only=True):
             url=self.html_url or "",
             summary=summary or result or "",
             log_id=log_id,
+            ended_at=self.completed_at.timestamp() if self.completed_at else 0.0,
         )
 
 
@@ -249,4 +252,5 @@ def _make_status_job(status: RestStatus) -> CiJob:
         state=CI_STATES.get(status.state, "needs_person"),
         url=status.target_url or "",
         summary=status.description or "",
+        ended_at=status.updated_at.timestamp(),
     )

@@ -168,6 +168,7 @@ class CiJob:
     url: str
     summary: str
     log_id: int = 0
+    ended_at: float = 0.0  # 0 if it is unknown
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,3 +113,4 @@ class RestStatus(RestEntry, kw_only=True):
     status: str = ""
     description: str | None = None
     target_url: str | None = None
+    updated_at: datetime

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from time import monotonic
+from time import time
 from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import count_noun
@@ -120,8 +120,8 @@ class OpenPullPass:
             self._obstacle = f"CI was cancelled or awaits approval: {self._name_jobs(waiting)}"
         if not ci.failed_jobs or ci_key(trial.head) in tracked.record.delivered:
             return
-        failed_at = tracked.first_failures.setdefault(trial.head, monotonic())
-        if ci.state == "pending" and monotonic() - failed_at < OTHER_JOBS_WAIT_S:
+        failed_at = min(job.ended_at for job in ci.failed_jobs)
+        if ci.state == "pending" and time() - failed_at < OTHER_JOBS_WAIT_S:
             return
 
         on_target: list[CiJob] = []

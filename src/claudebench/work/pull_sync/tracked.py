@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -46,7 +46,6 @@ class TrackedPull:
     Args:
         queue: reads the branch, and masks secrets.
         last_problem: what was last reported, so that each pass does not repeat it.
-        first_failures: for each head, the monotonic time at which a failed CI job was first seen.
     """
 
     record: PullRequestRecord
@@ -58,7 +57,6 @@ class TrackedPull:
     recheck: BranchRecheck
     on_event: Callable[[str, str, str], None]
     last_problem: str = ""
-    first_failures: dict[str, float] = field(default_factory=dict)
 
     @property
     def records(self) -> PullRequestRecords:
