@@ -101,6 +101,13 @@ class BranchHistory:
                 return True
         return False
 
+    async def would_undo_rewrite(self, trial: TrialMerge) -> bool:
+        """Return whether a merge on the forge would bring back what a force-push has removed from the target."""
+        if not await self.git.is_ahead(trial.fork, trial.target):
+            return False
+        on_forge = await self.try_merge(trial.head, trial.target)
+        return on_forge.merged.tree != trial.merged.tree
+
     async def rebase(
         self, trial: TrialMerge, revisions: Sequence[SeriesCommit], follow_ups: Mapping[str, str]
     ) -> list[SeriesCommit]:

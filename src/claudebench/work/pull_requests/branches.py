@@ -134,7 +134,7 @@ class PullRequestBranches:
     async def recheck(self, record: PullRequestRecord, *, forge_sees_conflict: bool = False) -> BranchVerdict:
         """Check a branch on top of its target, once for each pair of tips. No task is reopened.
 
-        The branch is pushed only if the forge sees a conflict that our merge resolves.
+        The branch is pushed only if the forge sees a conflict that our merge resolves, or the target was rewritten.
         """
         queue = await self.open_queue(record)
         try:
@@ -145,8 +145,11 @@ class PullRequestBranches:
                 await queue.require_open(view)
                 verdict = await _judge(queue, trial)
                 self._verdicts[record.series] = verdict
+            if verdict.kind != "passed":
+                return verdict
             # Gitea also reports a conflict while it is still testing, and a push would dismiss the approvals.
-            if forge_sees_conflict and verdict.kind == "passed" and await queue.history.may_conflict_on_forge(trial):
+            has_conflict = forge_sees_conflict and await queue.history.may_conflict_on_forge(trial)
+            if has_conflict or await queue.history.would_undo_rewrite(trial):
                 return await _push_merged(queue, trial, verdict)
         except (SeriesEnded, Stale):
             return BranchVerdict("skipped")

@@ -84,7 +84,7 @@ async def _check_and_open(tracked: TrackedPull) -> None:
     verdict = tracked.recheck.poll(tracked.record, BranchState(trial.head, trial.target))
     if not verdict:
         await tracked.store(reason=CHECKING)
-    elif verdict.kind == "passed":
+    elif verdict.kind in {"passed", "pushed"}:
         await _create(tracked, view)
     elif cause := tracked.read_verdict(verdict):
         await tracked.store(head=verdict.head, reason=REPAIRING)
