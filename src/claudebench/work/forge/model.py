@@ -229,6 +229,9 @@ class Forge(Protocol):
     async def find_pull_request(self, branch: str, target: str) -> ForgePullRequest | None:
         """Return the first pull request that a writer opened from this repository's branch, in any state."""
 
+    async def list_open_pull_requests(self, branch_prefix: str) -> list[ForgePullRequest]:
+        """Return the writers' open pull requests from this repository's branches with a prefix. This can be slow."""
+
     async def get_pull_request(self, number: int) -> ForgePullRequest:
         """Return a pull request."""
 

@@ -146,6 +146,15 @@ class RestForge(ABC):
                 return self._make_pull_request(pull)
         return None
 
+    async def list_open_pull_requests(self, branch_prefix: str) -> list[ForgePullRequest]:
+        """Return the writers' open pull requests from branches with a prefix."""
+        pulls = []
+        for pull in await self._list(f"{self._path}/pulls", RestPull, state="open"):
+            branch = self._branch_of(pull)
+            if branch.startswith(branch_prefix) and await self._is_own(pull, branch):
+                pulls.append(self._make_pull_request(pull))
+        return pulls
+
     async def get_pull_request(self, number: int) -> ForgePullRequest:
         """Return a pull request."""
         return self._make_pull_request(await self._api.get(f"{self._path}/pulls/{number}", RestPull))
@@ -190,7 +199,7 @@ class RestForge(ABC):
         return _clean_log(self._api.mask(reply.body.decode(errors="replace")))
 
     @abstractmethod
-    async def _list(self, path: str, shape: type[Entry]) -> list[Entry]:
+    async def _list(self, path: str, shape: type[Entry], field: str = "", **query: str) -> list[Entry]:
         """Return the entries on all pages of a list, ordered by id."""
 
     @abstractmethod

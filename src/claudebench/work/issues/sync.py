@@ -23,12 +23,14 @@ from claudebench.work.issues.questions import QuestionMirror, public_question_ke
 from claudebench.work.issues.records import find_by_number, find_issues, list_open_issues
 from claudebench.work.issues.text import find_dependencies
 from claudebench.work.model import list_names
+from claudebench.work.pull_requests.markdown import CLOSING_REFERENCE
+from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX
 from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from claudebench.work.forge.model import Forge, ForgeComment, ForgeIssue
+    from claudebench.work.forge.model import Forge, ForgeComment, ForgeIssue, ForgePullRequest
     from claudebench.work.issues.model import IssueRecord, IssueState
     from claudebench.work.merge_queue.records import ServerCall
 
@@ -46,6 +48,7 @@ class IssuePass:
     listed: dict[int, ForgeIssue]
     asking: dict[int, list[dict[str, Any]]]
     visited: set[int] = field(default_factory=set)
+    pull_requests: list[ForgePullRequest] | None = None  # the open ones, which are read only for a new issue
 
 
 class IssueSync:
@@ -168,8 +171,19 @@ class IssueSync:
             await self._update(known, issue)
         elif blocker := await self._find_blocker(known, issue):
             self._note(number, "waits", f"for #{blocker}, which is open and has no task")
+        elif pull := await self._find_pull_request(known, number):
+            self._note(number, "taken", f"it already has the pull request #{pull.number}; close that to start again")
         else:
             await self._update(known, issue)
+
+    async def _find_pull_request(self, known: IssuePass, number: int) -> ForgePullRequest | None:
+        """Return a worker's open pull request for an issue. A colleague's server, or a lost one, has its task."""
+        if known.pull_requests is None:
+            known.pull_requests = await self._forge.list_open_pull_requests(PULL_BRANCH_PREFIX)
+        for pull in known.pull_requests:
+            if any(closed["issue"] == f"#{number}" for closed in CLOSING_REFERENCE.finditer(pull.body)):
+                return pull
+        return None
 
     async def _find_blocker(self, known: IssuePass, issue: ForgeIssue) -> int | None:
         """Return an open issue without a task on which an issue depends. A person may be working on it."""

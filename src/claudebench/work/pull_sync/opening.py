@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING
 from claudebench.work.forge.comments import write_comment
 from claudebench.work.forge.model import ForgeThread
 from claudebench.work.pull_requests.branches import BranchState
-from claudebench.work.pull_requests.model import PullRequestState
+from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX, PullRequestState
 from claudebench.work.pull_requests.template import read_template
 from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled
 from claudebench.work.pull_sync.following import follow_pull_request
 
 if TYPE_CHECKING:
-    from claudebench.work.forge.model import ForgePullRequest
+    from collections.abc import Collection
+
+    from claudebench.work.forge.model import Forge, ForgePullRequest
     from claudebench.work.pull_requests.branch_queue import PullBranchView
     from claudebench.work.pull_requests.model import PullRequestRecord
     from claudebench.work.pull_sync.tracked import TrackedPull
@@ -57,6 +59,21 @@ async def open_when_ready(tracked: TrackedPull, *, has_slot: bool) -> None:
         await tracked.report_problem(AT_LIMIT)
     else:
         await _check_and_open(tracked)
+
+
+async def close_duplicates(forge: Forge, recorded: Collection[int]) -> None:
+    """Close the copies of the open pull requests whose numbers are `recorded`.
+
+    Gitea accepts two creations at once. That happens if a killed worker's request is slow.
+    """
+    pulls = await forge.list_open_pull_requests(PULL_BRANCH_PREFIX)
+    originals = {(pull.branch, pull.target): pull.number for pull in pulls if pull.number in recorded}
+    for pull in pulls:
+        original = originals.get((pull.branch, pull.target))
+        if original and original != pull.number:
+            thread = ForgeThread("pull_request", pull.number)
+            await write_comment(forge, thread, "duplicate", f"Closed as a duplicate of #{original}.")
+            await forge.close_pull_request(pull.number)
 
 
 async def _is_being_repaired(tracked: TrackedPull) -> bool:
@@ -106,14 +123,6 @@ async def _create(tracked: TrackedPull, view: PullBranchView) -> None:
     body = description.write_body(await read_template(tracked.queue.git, view.trial.target))
     await tracked.store(reason=OPENING)
     pull = await forge.open_pull_request(branch=record.branch, target=record.target, title=description.title, body=body)
-
-    # Gitea accepts two creations at once, which happens if a worker has lost its lock without noticing.
-    first = await forge.find_pull_request(record.branch, record.target) or pull
-    if first.number < pull.number:
-        await forge.close_pull_request(pull.number)
-        thread = ForgeThread("pull_request", pull.number)
-        await write_comment(forge, thread, "duplicate", f"Closed as a duplicate of #{first.number}.")
-        pull = first
     await _record_opened(tracked, pull)
 
 

@@ -6,6 +6,7 @@ Each pass compares the forge, git and the server's records. Memory only saves re
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized
@@ -15,7 +16,7 @@ from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesEnded
 from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.pull_sync.following import follow_pull_request
-from claudebench.work.pull_sync.opening import OPENING, may_exist, open_when_ready, takes_slot
+from claudebench.work.pull_sync.opening import OPENING, close_duplicates, may_exist, open_when_ready, takes_slot
 from claudebench.work.pull_sync.rechecks import BranchRecheck
 from claudebench.work.pull_sync.tracked import TrackedPull
 
@@ -64,6 +65,7 @@ class PullRequestSync:
         self._open_max = open_max
         self._records = PullRequestRecords(client.call)
         self._tracked: dict[str, TrackedPull] = {}  # by series
+        self._unique_numbers: set[int] = set()  # of the pull requests that are known to have no duplicate
         self._check_turn = asyncio.Lock()
 
     @property
@@ -87,6 +89,11 @@ class PullRequestSync:
             await self._look_after(tracked, has_slot=slots_taken < self._open_max)
             if takes_slot(tracked.record):
                 slots_taken += 1
+        numbers = {record.number for record in records if record.number}
+        if numbers - self._unique_numbers:
+            with suppress(ForgeError):  # the next pass tries again
+                await close_duplicates(self._forge, numbers)
+                self._unique_numbers = numbers
 
     async def aclose(self) -> None:
         """Stop the checks in the background."""
