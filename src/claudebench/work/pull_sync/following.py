@@ -12,7 +12,7 @@ from claudebench.work.pull_requests.branches import BranchState
 from claudebench.work.pull_requests.markdown import to_markdown
 from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled, record_end
 from claudebench.work.pull_sync.failures import asks_only_about_ci, ci_key, describe_failed_jobs, is_same_job
-from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved
+from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved, is_for_colleague
 from claudebench.work.pull_sync.status import post_reply, update_status
 from claudebench.work.pull_sync.tracked import RoundCause
 
@@ -30,6 +30,7 @@ OPTIONAL_REMARKS = (
     "Remarks in an approval do not start the agent, because a push can dismiss the approval. "
     "To have them addressed, ask for that in a comment."
 )
+FOR_COLLEAGUE = "A comment that begins with a colleague's `@name` does not reach the agent."
 
 
 async def follow_pull_request(tracked: TrackedPull) -> None:
@@ -79,6 +80,8 @@ class OpenPullPass:
                 self._collect_verdict()
             remarks = find_new_remarks(reviews, comments, record.delivered, pull.opened_by)
             await self._collect_remarks(remarks, has_approval=has_approval)
+            if any(is_for_colleague(comment, pull.opened_by) for comment in comments):
+                self._notes.append(FOR_COLLEAGUE)
 
         await tracked.store(head=pull.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
         await post_reply(tracked, comments)
@@ -152,8 +155,7 @@ class OpenPullPass:
         if not remarks:
             return
         if not self._causes and all(remark.is_optional for remark in remarks):
-            if any(remark.place for remark in remarks):
-                self._notes.append(OPTIONAL_REMARKS)
+            self._notes.append(OPTIONAL_REMARKS)
             return
         feedback = describe_remarks(remarks, has_approval=has_approval)
         if jobs := self._inherited_failures:  # the remarks may ask for their repair

@@ -1,14 +1,16 @@
 """Decides which reviews and comments go back to the agent, and words them.
 
-Only a writer's visible text counts. Each text has its own key, so that the server delivers it once.
+Only a writer's visible text counts. Each version of a text has its own key, so that the server delivers it once.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.change import LineComment
 from claudebench.work.forge.comments import own_key
 from claudebench.work.instructions import without_headings
@@ -34,8 +36,9 @@ COURTESY = re.compile(
     )(?:[ ]now)?\b | :?\+1:? | :(?:shipit|tada|rocket|thumbsup):""",
     re.IGNORECASE | re.VERBOSE,
 )
-# Such as `@ada, what do you think?`, or a bot's command such as `/retest`.
-FOR_SOMEBODY_ELSE = re.compile(r"(?:cc:? )?@(?!claudebench\b)(?P<login>[-\w]+)|/[-a-z]+(?:\s|$)", re.IGNORECASE)
+ADDRESS = re.compile(r"(?:cc:? )?@\w", re.IGNORECASE)  # as in `@ada, what do you think?`
+MENTION = re.compile(r"@([-.\w]*\w)")
+BOT_COMMAND = re.compile(r"/[-a-z]+(?: \S+)?", re.IGNORECASE)  # such as `/retest`
 INTRODUCTION = """\
 Your pull request has new comments from the project's maintainers. Make the changes that they ask for. If they ask for \
 none, change no file: your summary is then posted as your reply."""
@@ -84,6 +87,13 @@ def find_new_remarks(
     return fitting
 
 
+def is_for_colleague(comment: ForgeComment, opener: str) -> bool:
+    """Return whether a request begins with `@name`, and mentions neither an agent nor the pull request's author."""
+    text = _read_request(comment).lower()
+    our_names = {"claudebench", "agent", opener.lower(), *KNOWN_AGENTS}
+    return bool(ADDRESS.match(text)) and our_names.isdisjoint(MENTION.findall(text))
+
+
 def describe_remarks(remarks: Sequence[ReviewRemark], *, has_approval: bool) -> PullRequestFeedback:
     """Return the feedback that delivers remarks to the agent."""
     introduction = f"{INTRODUCTION} {APPROVED}" if has_approval else INTRODUCTION
@@ -107,14 +117,16 @@ def _read_reviews(reviews: Sequence[ForgeReview]) -> Iterator[ReviewRemark]:
         if review.verdict == "changes_requested" and review.author.is_writer and not review.comments:
             text = text or NO_REASON
         if text and not is_dismissed:
-            yield ReviewRemark(key=f"review/{review.id}", login=review.author.login, text=text, is_optional=is_optional)
+            yield ReviewRemark(
+                key=_key_of("review", review), login=review.author.login, text=text, is_optional=is_optional
+            )
         for comment in review.comments:
             # Gitea files a reply under the review that began the thread. That review's verdict does not apply to it.
             is_reply = comment.author != review.author or comment.created_at > review.submitted_at + 1
             text = _read_request(comment)
             if text and (is_reply or not is_dismissed):
                 yield ReviewRemark(
-                    key=f"line/{comment.id}",
+                    key=_key_of("line", comment),
                     login=comment.author.login,
                     text="\n\n".join([text, *_recall_thread(comment, line_comments)]),
                     is_optional=is_optional and not is_reply,
@@ -123,20 +135,38 @@ def _read_reviews(reviews: Sequence[ForgeReview]) -> Iterator[ReviewRemark]:
 
 
 def _read_conversation(comments: Sequence[ForgeComment], opener: str) -> Iterator[ReviewRemark]:
+    has_agent_asked = False
     for comment in comments:
-        text = _read_request(comment)
-        addressee = FOR_SOMEBODY_ELSE.match(text)
-        is_for_us = not addressee or addressee["login"] == opener
-        if text and is_for_us and not own_key(comment):
-            yield ReviewRemark(key=f"comment/{comment.id}", login=comment.author.login, text=text, is_optional=False)
+        if own_key(comment):
+            has_agent_asked |= own_key(comment).startswith("reply/") and "?" in comment.body
+            continue
+        # After `Shall I rename it?`, a mere `OK` is a request.
+        text = _read_text(comment) if has_agent_asked else _read_request(comment)
+        if text and not BOT_COMMAND.fullmatch(text) and not is_for_colleague(comment, opener):
+            has_agent_asked = False
+            yield ReviewRemark(
+                key=_key_of("comment", comment), login=comment.author.login, text=text, is_optional=False
+            )
 
 
-def _read_request(written: ForgeReview | ForgeLineComment | ForgeComment) -> str:
-    """Return what a writer has visibly written, or '' if that is mere praise or the author is no writer."""
+def _key_of(kind: str, written: ForgeReview | ForgeLineComment | ForgeComment) -> str:
+    """Return a text's feedback key. An edit changes it, but ticking a box does not."""
+    words = written.body.replace("[x]", "[ ]").split()
+    digest = sha256(ascii(words).encode()).hexdigest()
+    return f"{kind}/{written.id}/{digest[:8]}"
+
+
+def _read_text(written: ForgeReview | ForgeLineComment | ForgeComment) -> str:
+    """Return what a writer has visibly written, or '' if the author is no writer."""
     if not written.author.is_writer:
         return ""
     # A quotation can be an outsider's text.
-    text = without_headings(visible_text(without_quotes(written.body))).strip()
+    return without_headings(visible_text(without_quotes(written.body))).strip()
+
+
+def _read_request(written: ForgeReview | ForgeLineComment | ForgeComment) -> str:
+    """Return a writer's text, or '' if it is mere praise."""
+    text = _read_text(written)
     has_request = re.search(r"[\w?]", COURTESY.sub("", text.replace(QUOTATION, "")))
     return text if has_request else ""
 
