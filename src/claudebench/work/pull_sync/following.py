@@ -106,11 +106,9 @@ class OpenPullPass:
             tracked.report("CI passed", "the agent's question needs no answer any more")
 
     async def _read_conversation(self) -> list[ForgeComment]:
-        """Return the comments that answer no question. Without an issue, the task's questions are asked here."""
+        """Return the comments that answer no question. Questions appear here as well as on the issue."""
         tracked = self._tracked
         comments = await self._forge.list_comments(tracked.thread)
-        if tracked.issue:
-            return comments
         unfinished = [change.task_id for change in self._view.records.values() if change.task_id and not change.is_done]
         tasks = [await self._read_task(task_id) for task_id in unfinished]
         return await QuestionMirror(self._forge, tracked.call, tracked.mask).sync(tracked.thread, tasks, comments)

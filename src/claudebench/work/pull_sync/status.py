@@ -54,8 +54,7 @@ def _describe_progress(tracked: TrackedPull, task: Mapping[str, Any]) -> str:
     if is_taken_over(task):
         return "A person has taken this over from the agent."
     if public_question_key(task):
-        place = f"on {tracked.issue.reference}" if tracked.issue else "in this conversation"
-        return f"The work waits for an answer to the question {place}. Please reply there."
+        return "The work waits for an answer to the question in this conversation."
     if "question" in task or task.get("blocked"):
         return f"The work is paused. {needs_user}"
     if task["status"] == "failed":

@@ -1,7 +1,7 @@
 -- deliver_feedback: rejects the change of a pull request's top-level task, once for each key, and counts the round.
 --
--- uses  presence sweep task changes change_records rejections pull_requests pull_rounds refuse event
--- KEYS  changedetails
+-- uses  presence sweep task changes change_records change_tasks rejections pull_requests pull_rounds refuse event
+-- KEYS  changedetails task
 -- ARGV  given_ms actor meta series_name packed_feedback summary
 -- `packed_feedback` is a `PullRequestFeedback` (MessagePack), and `summary` the start of its reason.
 -- Returns {position, a `FeedbackResult`}.
@@ -40,6 +40,10 @@ local function write_rejection(c, feedback)
   return {by = 'claudebench', reason = summary, instruction = instruction, comments = comments}
 end
 
+local function has_changed_nothing(t)
+  return t.options.is_asking and cjson.decode(redis.call('HGET', k_task(t.n), 'result')).kind == 'no change'
+end
+
 local p = find_pull_request(series_name)
 if not p then return refuse(NOT_FOUND, 'no pull request is recorded for this series') end
 local refusal = refuse_pull_writer(p)
@@ -66,8 +70,11 @@ if refuse_task(t) then
   feedback.comments = {}
   feedback.output = ''
 end
-local is_new_round = not is_in_round(p)
-p.accepts_no_change = is_review and (p.accepts_no_change or not awaits_revision(c))
+-- An agent that found nothing to do has no real question, and a review gives it something to do.
+local is_answer = is_review and has_changed_nothing(t)
+local is_new_round = is_answer or not is_in_round(p)
+if is_answer then resume_asking_task(t) end
+p.accepts_no_change = is_review and (is_answer or p.accepts_no_change or not awaits_revision(c))
 if is_review then p.review_key = feedback.keys[#feedback.keys] end
 for _, key in ipairs(feedback.keys) do p.delivered[#p.delivered + 1] = key end
 c.series = p.series

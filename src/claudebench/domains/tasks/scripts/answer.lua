@@ -5,6 +5,16 @@
 -- ARGV  given_ms actor meta n epoch by text accept without_work
 -- `text` is a JSON string, or ''. Returns {position, n, doc, row, result, error, text, metadata}.
 
+-- Lets the agent of an open pull request just reply. On the forge, nobody can accept that nothing has changed, so an
+-- answer such as "Fine, I will rerun it" would only bring the same question back.
+local function allow_reply(t)
+  local p = t.options.pull_root == t.n and pull_request_of(t)
+  if not p or p.state ~= 'open' then return end
+  p.accepts_no_change = true
+  p.review_key = 'answer/' .. t.epoch
+  store_pull_request(p)
+end
+
 local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
@@ -27,6 +37,7 @@ end
 if text ~= '' and accept == '1' then add_comment(n, by, text) end -- no agent will run
 if text ~= '' and accept ~= '1' then add_instruction(t, by, text) end
 reset_rounds(t)
+if accept ~= '1' and question.kind == 'no change' then allow_reply(t) end
 if accept == '1' and c and (c.landed_revision > 0 or has_rejected_work) then keep_as_it_is(c) end
 if accept == '1' and resume_parts(t) then
   renew_dependencies(t)
