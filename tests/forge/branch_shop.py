@@ -34,8 +34,11 @@ if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
     from claudebench.work.pull_requests.branches import BranchVerdict
 
-# It counts its runs, and runs the script ~/during-check once.
-COUNTED_CHECK = f"echo >> ~/checks; if mv ~/during-check ~/once 2> /dev/null; then sh -e ~/once; fi; {CHECK}"
+# It counts its runs, and runs the script ~/during-check once. It fails while ~/database-down exists.
+COUNTED_CHECK = (
+    "echo >> ~/checks; if mv ~/during-check ~/once 2> /dev/null; then sh -e ~/once; fi; "
+    f"[ ! -e ~/database-down ] || exit 1; {CHECK}"
+)
 
 
 class BranchShop(Backlog):

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 import pytest
 from tests.forge.branch_shop import BranchShop, open_branch_shop
+from tests.support.git import git
 from tests.support.gitea import LABEL, STRANGER, WRITER, LineRemark
 
+from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
 from claudebench.work.forge.discovery import connect
 from claudebench.work.forge.model import ForgeError, ForgeRepository
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
     from tests.support.gitea import HostedRepository
 
     from claudebench.testing import RawClient, Server
-    from claudebench.work.forge.model import Forge, ForgePullRequest
+    from claudebench.work.forge.model import Forge
 
 pytestmark = pytest.mark.forge
 SECRET = "ghp_" + "a1B2c3" * 6
@@ -244,17 +246,15 @@ async def test_closed_means_dropped(polled: PolledShop, shop: BranchShop, hosted
 
 
 async def test_a_duplicate_is_closed(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
-    """If a late worker creates a second pull request, the first one counts."""
+    """Only the recorded pull request stays open if killed workers have created several at once."""
     await polled.land()
+    branch = (await shop.record()).branch
+    await asyncio.gather(*(asyncio.to_thread(hosted.open_pull, branch) for _ in range(4)), return_exceptions=True)
 
-    async def create_second(branch: str, **_: Any) -> ForgePullRequest:
-        hosted.close(hosted.open_pull(branch))  # Gitea accepts two open ones only in a race
-        return await polled.forge.get_pull_request(hosted.open_pull(branch))
+    await polled.poll()
+    await polled.poll()
 
-    with patch.object(polled.forge, "open_pull_request", create_second):
-        await polled.poll()
-
-    assert ((await shop.record()).number, hosted.pull(2)["state"]) == (1, "closed")
+    assert [pull["number"] for pull in hosted.pulls("open")] == [(await shop.record()).number]
 
 
 async def test_unwanted_work_is_closed(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
@@ -304,3 +304,170 @@ async def test_parts_share_a_pull_request(polled: PolledShop, shop: BranchShop, 
 
     assert await polled.poll() == [f"t-1 opened {hosted.full_name}#1  Change the shop"]
     assert hosted.pull(1)["body"].count("**feat: add t-") == 2
+
+
+async def test_a_lost_reply_keeps_its_slot(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A pull request whose creation seemed to fail is followed, and counts towards the limit."""
+    polled.restart(open_max=1)
+    await polled.land()
+    await polled.land()
+    create = polled.forge.open_pull_request
+
+    async def lose_reply(**fields: str) -> None:
+        await create(**fields)
+        raise ForgeError("Bad gateway", is_temporary=True)
+
+    with patch.object(polled.forge, "open_pull_request", lose_reply):
+        await polled.poll()
+    await polled.poll()
+
+    assert ((await shop.record()).number, len(hosted.pulls())) == (1, 1)
+
+
+async def test_one_slot_pays_for_one_repair(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """Branches that would have to wait again are not repaired. A repair that needs the user gives up its slot."""
+    polled.restart(open_max=1)
+    for _ in range(3):
+        await polled.land("echo $task > list")
+    hosted.commit("main", {"list": "moved\n"})
+
+    await polled.poll()
+    await polled.poll()
+
+    assert await shop.run("report question Which") == ["asked"]
+    assert await polled.poll() == ["t-2 conflict back with sh: list"]
+
+
+async def test_a_failing_target_is_tried_again(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """Only one branch is checked for a slot. It opens once the check works again, even without a new commit."""
+    polled.restart(open_max=1)
+    for _ in range(2):
+        await polled.land()
+    hosted.commit("main", {"other": ""})
+    (shop.home / "database-down").touch()
+    checks_before = shop.check_count
+
+    assert "t-1 waits the target branch fails the check by itself" in await polled.poll()
+    assert shop.check_count - checks_before == 4
+    (shop.home / "database-down").unlink()
+    with patch("claudebench.work.pull_sync.rechecks.SKIPPED_RETRY_S", 0):
+        await polled.poll()
+
+    assert (await shop.record()).number == 1
+
+
+async def test_a_new_worker_does_not_wait_again(polled: PolledShop, hosted: HostedRepository) -> None:
+    """Short runs also deliver a failure while another job stays pending."""
+    head = await polled.open()
+    hosted.set_status(head, "failure")
+    hosted.set_status(head, "pending", job="deploy")
+
+    async def run_once() -> list[str]:
+        polled.restart()
+        return await polled.poll()
+
+    with patch("claudebench.work.pull_sync.following.OTHER_JOBS_WAIT_S", 1):
+        await eventually(run_once)
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+async def test_a_removed_commit_stays_removed(polled: PolledShop, hosted: HostedRepository, *, is_edited: bool) -> None:
+    """After the target was rewritten, a pull request does not bring back what it has lost."""
+    hosted.commit("main", {"leak": ""})
+    await polled.land()
+    branch = (await polled.shop.record()).branch
+    if is_edited:
+        await polled.poll()
+        hosted.commit(branch, {"t-1": "edited"})
+        hosted.head(1)
+    git(hosted.bare, "update-ref", "refs/heads/main", "main^")
+
+    await polled.poll()
+    head = hosted.head(1)
+    polled.restart()
+    await polled.poll()
+
+    assert (hosted.files(branch), hosted.head(1)) == (["list", "t-1"], head)
+
+
+async def test_another_server_leaves_the_issue(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A colleague's server, or one that has lost its data, does not repeat the work of an open pull request."""
+    hosted.open_issue("Add a file")
+    await IssueSync(polled.forge, shop.user.call, label=LABEL, mask=str, report=polled.note).run_pass()
+    await shop.run("touch new")
+    await polled.poll()
+    hosted.open_issue("Add another")
+
+    async with AsyncClient(**shop.user.options() | {"workspace": "colleague"}) as other:
+        await IssueSync(polled.forge, other.call, label=LABEL, mask=str, report=polled.note).run_pass()
+        [task] = (await other.call("task.list"))["tasks"]
+
+    assert "Add another" in task["text"]
+    assert polled.lines[1].startswith("#1 taken")
+
+
+async def test_a_reviewer_can_end_a_question(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A task with an issue also continues after a review, or a reply on its pull request."""
+    hosted.open_issue("Add a file")
+    await IssueSync(polled.forge, shop.user.call, label=LABEL, mask=str, report=polled.note).run_pass()
+    await shop.run("touch new")
+    await polled.poll()
+    hosted.set_status(hosted.head(2), "failure")
+    await polled.poll()
+    await shop.run("echo Not my fault")
+
+    hosted.review(2, "REQUEST_CHANGES", "It is: rename the file")
+    await polled.poll()
+    assert await shop.run("report question Which") == ["asked"]
+    await polled.poll()
+    hosted.comment(2, "The new one")
+    await polled.poll()
+
+    assert await shop.run("mv new newer") == ["completed"]
+
+
+async def test_agreeing_ends_the_question(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """If a reviewer agrees that nothing needs to change, the agent does not ask again."""
+    hosted.set_status(await polled.open(), "failure")
+    await polled.poll()
+    await shop.run("echo The network failed")
+    await polled.poll()
+    hosted.comment(1, "True, I will rerun it")
+    await polled.poll()
+
+    await shop.run("echo Nothing to do then")
+    await polled.poll()
+
+    assert (await shop.record()).is_ready
+    assert "Nothing to do then" in polled.own_comments("reply")
+
+
+async def test_a_discarded_revision_stays_away(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A revision that a reviewer has taken off the branch is not mistaken for one that missed the merge."""
+    first = await polled.open()
+    hosted.comment(1, "Try another way")
+    await polled.poll()
+    await shop.run("touch worse")
+    hosted.head(1)
+    git(shop.home / "clone", "push", "origin", f"+{first}:{(await shop.record()).branch}")
+    await polled.poll()
+
+    hosted.merge(1)
+    await polled.poll()
+
+    assert (await shop.record()).state == "merged"
+
+
+async def test_an_edit_and_a_consent_arrive(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """An edited comment is delivered again, and `OK` is no mere praise if the agent has just asked something."""
+    await polled.open()
+    comment = hosted.comment(1, "Why one?")
+    await polled.poll()
+    hosted.call("PATCH", f"/issues/comments/{comment['id']}", {"body": "Why one? Edit: and why not two?"})
+
+    assert await polled.poll() == ["t-1 1 comment back with sh"]
+    await shop.run("echo 'No reason. Shall I use two?'")
+    assert "why not two" in shop.prompt("t-1")
+    assert await polled.poll() == []
+    hosted.comment(1, "OK")
+    assert await polled.poll() == ["t-1 1 comment back with sh"]

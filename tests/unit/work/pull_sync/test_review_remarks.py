@@ -15,6 +15,7 @@ BOT = ForgeAuthor("linter", "bot")
 COMMENT = ForgeComment(id=1, url="", body="", author=ADA, created_at=0, updated_at=0)
 IGNORED = ["LGTM, thanks!", "Looks good to me now :+1:", "\U0001f389", "@bob your view?", "/retest", "> Do it\n\nOK"]
 REQUESTS = ["LGTM, but rename it", "Not good", "Yes", "@dev rename it", "/etc/shop is wrong", "请改名"]
+REQUESTS += ["@claude rename it", "@bob @Dev rename it", "/tmp is not portable"]
 
 
 @for_each_row("text", [*IGNORED, *REQUESTS])
@@ -55,4 +56,12 @@ def test_comments_that_do_not_fit_come_later() -> None:
     feedback = describe_remarks(find_new_remarks([], comments, (), "dev"), has_approval=False)
 
     assert len(feedback.reason) < FEEDBACK_BYTES_MAX
-    assert [remark.key for remark in find_new_remarks([], comments, feedback.keys, "dev")] == ["comment/2"]
+    [later] = find_new_remarks([], comments, feedback.keys, "dev")
+    assert later.key.startswith("comment/2/")
+
+
+def test_ticking_a_box_is_no_edit() -> None:
+    """A reviewer who ticks off their own list starts no agent."""
+    [remark] = find_new_remarks([], [replace(COMMENT, body="- [ ] Rename it")], (), "dev")
+
+    assert not find_new_remarks([], [replace(COMMENT, body="- [x] Rename it")], [remark.key], "dev")
