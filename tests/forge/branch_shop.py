@@ -110,8 +110,8 @@ class BranchShop(Backlog):
     async def record_merge(self, head: str) -> None:
         """Record that the pull request of t-1 was merged at a commit, and clean up."""
         branches = self.runner.queues.branches
+        revisions = await branches.read_merged_revisions(await self.record(), head)
         record = replace(await self.record(), state=PullRequestState.MERGED, head=head)
-        revisions = await branches.read_merged_revisions(record, head)
         await branches.clean_up(await self.records.record(record, merged_into=head, merged_revisions=revisions))
 
     async def revise(self, script: str) -> list[str]:

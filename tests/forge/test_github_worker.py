@@ -134,4 +134,4 @@ async def test_an_idle_hour_costs_no_quota(
         records = await PullRequestRecords(user.call).list_active(github.repository.key)
     assert [(record.state, record.ci) for record in records] == [("open", "passed")] * 5
     report.assert_not_called()
-    assert (start[200], hour) == (42, {304: 2172})  # docs/reference/forges.md has these figures
+    assert (start[200], hour) == (44, {304: 2172})  # docs/reference/forges.md has these figures
