@@ -163,10 +163,11 @@ class PullRequestBranches:
         if not await queue.history.has_commits(head):
             await queue.refs.fetch_head(record.number)
         named = await read_merged_revisions(queue.git, head) if await queue.history.has_commits(head) else {}
+        was_final = record.head == head  # a landing clears the recorded head
         revisions = {}
         for change in changes.values():
             revision = min(named.get(change.id, 0), change.revision)
-            is_late = change.commits and await queue.history.came_too_late(change.commits[-1], head)
+            is_late = not was_final and change.commits and await queue.history.came_too_late(change.commits[-1], head)
             # A reviewer who rewrites the branch can remove our trailers.
             revisions[change.id] = revision if is_late else max(revision, change.landed_revision)
         return revisions

@@ -83,7 +83,8 @@ class OpenPullPass:
             if any(is_for_colleague(comment, pull.opened_by) for comment in comments):
                 self._notes.append(FOR_COLLEAGUE)
 
-        await tracked.store(head=pull.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
+        # The forge's head can lag behind a push. Recording it would hide a revision that then misses the merge.
+        await tracked.store(head=self._view.trial.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
         await post_reply(tracked, comments)
         if self._causes and await self._is_unchanged():
             await tracked.send_back(self._causes)

@@ -27,7 +27,7 @@ class BranchRecheck:
         self._on_ready = on_ready
         self._running: asyncio.Task[BranchVerdict] | None = None
         self._verdict: BranchVerdict | None = None
-        self._retry_at_s = 0.0
+        self._checked_at_s = 0.0
         self._forge_saw_conflict = False
 
     @property
@@ -46,14 +46,15 @@ class BranchRecheck:
             self._running = None
             self._verdict = None
             self._verdict = finished.result()
-            self._retry_at_s = now_s + SKIPPED_RETRY_S
+            self._checked_at_s = now_s
             # A busy target can move during every check. That must not keep a branch from being opened.
             if not record.number and self._verdict.kind == "passed" and self._verdict.head == tips.head:
                 return self._verdict
         verdict = self._verdict
         if verdict and (verdict.head, verdict.target) == tips:
             may_need_push = verdict.kind == "passed" and forge_sees_conflict and not self._forge_saw_conflict
-            needs_retry = verdict.kind == "skipped" and not record.number and now_s > self._retry_at_s
+            is_old = now_s - self._checked_at_s > SKIPPED_RETRY_S
+            needs_retry = verdict.kind == "skipped" and not record.number and is_old
             if not may_need_push and not needs_retry:
                 return verdict
         self._forge_saw_conflict = forge_sees_conflict
