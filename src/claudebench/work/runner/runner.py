@@ -39,6 +39,7 @@ REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge que
 REPAIR_CHECK_MAX_S = 600.0
 REF_POLL_S = 1.0
 SERIES_END_S = 60.0  # until the poller has recorded the end of a pull request
+UNPOLLED_END_S = 3600.0  # there may be no poller, so this is longer than `--until-empty` waits
 LAST_CALL_S = 5.0  # a worker that is stopping must not wait long for an absent server
 
 
@@ -73,7 +74,7 @@ class MergeQueueRunner:
                     job, lander, has_ended_pull=bool(pull_request and not pull_request.is_active)
                 )
         except SeriesEnded as error:
-            raise TaskInterrupted(error.reason, SERIES_END_S) from None
+            raise TaskInterrupted(error.reason, SERIES_END_S if self.queues.mode else UNPOLLED_END_S) from None
         except SeriesBlocked as error:
             raise AskUser(error.reason) from None
         except (MergeQueuePaused, SetupFailed) as error:

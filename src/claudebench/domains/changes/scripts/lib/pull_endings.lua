@@ -1,6 +1,6 @@
 -- pull_endings: what the merge or the close of a pull request does to its changes and tasks.
 -- uses  task dependencies ownership reopening split_tasks changes pull_requests change_records change_tasks
--- uses  dropped_tasks event
+-- uses  dropped_tasks queue event
 -- KEYS  serieschanges
 
 -- Returns the change that a task has in a pull request, or nil.
@@ -33,6 +33,12 @@ end
 
 local function move_to_next_pull(t, c, next_pull)
   release_if_held(t, 'pull request merged')
+  if t.options.run_at_ms then -- its worker has noticed the merge first, and has delayed it
+    remove_ready(t)
+    t.options.run_at_ms = nil
+    add_ready(t)
+    store_options(t)
+  end
   if not c then return end
   c.series = next_pull.series
   local is_evicted = has_unmerged_revision(c)
