@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from claudebench.work.model import CheckResult, TaskStage
     from claudebench.work.programs.program import Program
     from claudebench.work.project.choice import ProjectChoice
+    from claudebench.work.pull_requests.model import PullRequestRecord
     from claudebench.work.worktrees.worktrees import Worktrees
     from claudebench.worker.job import Job
 
@@ -61,6 +62,7 @@ CANCELLED = {
     None: ("released", "the worker stops"),
 }
 """The outcome and the reason to display for each `Job.cancel_reason`."""
+PULL_REQUEST_NEWS = {"open": "it continues with the latest feedback", "merged": "its pull request is merged"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -451,6 +453,9 @@ async def _run_and_report(
             if may_be_taken and await _was_taken_over(client, job):
                 outcome = TAKEN_OVER
                 reason = job.text
+            elif job.cancel_reason == "lost" and (news := await _describe_pull_request_news(client, job)):
+                outcome = "released"
+                reason = news
             if isinstance(error, AskUser) and await _is_reply_to_review(client, job, error):
                 outcome = "replied"
         finally:
@@ -472,11 +477,23 @@ async def _is_reply_to_review(client: AsyncClient, job: Job, question: AskUser) 
     """Return whether the server will pass an agent's summary to a pull request's reviewer, instead of asking."""
     if question.kind != "no change" or job.epoch == 1:
         return False
-    try:
-        pull_request = await PullRequestRecords(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S)).find(job.id)
-    except ClaudeBenchError:
-        return False
+    pull_request = await _find_pull_request(client, job)
     return bool(pull_request and pull_request.accepts_no_change)
+
+
+async def _describe_pull_request_news(client: AsyncClient, job: Job) -> str:
+    """Return what has happened on the forge to stop a task without cancelling it, or ''."""
+    pull_request = await _find_pull_request(client, job)
+    if not pull_request or pull_request.task_status == "cancelled":
+        return ""
+    return PULL_REQUEST_NEWS.get(pull_request.state, "")
+
+
+async def _find_pull_request(client: AsyncClient, job: Job) -> PullRequestRecord | None:
+    try:
+        return await PullRequestRecords(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S)).find(job.id)
+    except ClaudeBenchError:
+        return None
 
 
 def _describe_end(job: Job, error: BaseException) -> tuple[str, str]:

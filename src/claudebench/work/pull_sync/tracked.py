@@ -131,7 +131,11 @@ class TrackedPull:
         agent = await self._read_agent()
         result = await self.records.deliver(self.record.series, feedback)
         if result in {"delivered", "asked"}:
-            action = f"back with {agent}" if result == "delivered" else f"needs you after {AUTOMATIC_ROUNDS_MAX} rounds"
+            action = f"back with {agent}"
+            if result == "asked":
+                action = f"needs you after {AUTOMATIC_ROUNDS_MAX} rounds"
+            elif "question" in await self.call("task.get", id=self.record.task_id):
+                action = f"added to {self.record.task_id}, which still needs you"
             for cause in causes:
                 self.report(cause.event, f"{action}: {cause.detail}" if cause.detail else action)
         await self.reload()
