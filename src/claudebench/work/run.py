@@ -453,9 +453,8 @@ async def _run_and_report(
             if may_be_taken and await _was_taken_over(client, job):
                 outcome = TAKEN_OVER
                 reason = job.text
-            elif job.cancel_reason == "lost" and (news := await _describe_pull_request_news(client, job)):
-                outcome = "released"
-                reason = news
+            elif job.cancel_reason == "lost":
+                outcome, reason = await _describe_loss(client, job)
             if isinstance(error, AskUser) and await _is_reply_to_review(client, job, error):
                 outcome = "replied"
         finally:
@@ -481,12 +480,12 @@ async def _is_reply_to_review(client: AsyncClient, job: Job, question: AskUser) 
     return bool(pull_request and pull_request.accepts_no_change)
 
 
-async def _describe_pull_request_news(client: AsyncClient, job: Job) -> str:
-    """Return what has happened on the forge to stop a task without cancelling it, or ''."""
+async def _describe_loss(client: AsyncClient, job: Job) -> tuple[str, str]:
+    """Return the outcome and the reason for a task that this worker has lost. Its pull request can be the cause."""
     pull_request = await _find_pull_request(client, job)
-    if not pull_request or pull_request.task_status == "cancelled":
-        return ""
-    return PULL_REQUEST_NEWS.get(pull_request.state, "")
+    if pull_request and pull_request.task_status != "cancelled" and pull_request.state in PULL_REQUEST_NEWS:
+        return "released", PULL_REQUEST_NEWS[pull_request.state]
+    return CANCELLED["lost"]
 
 
 async def _find_pull_request(client: AsyncClient, job: Job) -> PullRequestRecord | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from datetime import datetime
+from datetime import datetime  # noqa: TC003 - msgspec reads the annotation
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit

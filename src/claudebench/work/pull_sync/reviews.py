@@ -90,7 +90,7 @@ def find_new_remarks(
 def is_for_colleague(comment: ForgeComment, opener: str) -> bool:
     """Return whether a request begins with `@name`, and mentions neither an agent nor the pull request's author."""
     text = _read_request(comment).lower()
-    our_names = {"claudebench", "agent", opener.lower(), *KNOWN_AGENTS}
+    our_names = {"claudebench", "agent", opener.lower(), *(agent.program for agent in KNOWN_AGENTS.values())}
     return bool(ADDRESS.match(text)) and our_names.isdisjoint(MENTION.findall(text))
 
 
