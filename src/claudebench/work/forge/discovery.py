@@ -188,6 +188,9 @@ async def _find_login(repository: ForgeRepository, *, is_remote: bool) -> ForgeL
         token = _read_variable(token_variable)
         if token and site.partition("://")[2] == host:
             return ForgeLogin(replace(repository, site=site), "gitea", token)
+    # gh returns github.com's token for every name that ends like that host, even for `example.com/x.github.com`.
+    if "/" in host or host.endswith(".github.com"):
+        return None
     if secret := await _read_output("gh", "auth", "token", f"--hostname={host}"):
         return ForgeLogin(repository, "github", ForgeToken(secret, "gh"))
     return None
