@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from tests.support.tables import for_each_row
 
 from claudebench.work.commit_message import add_closing_line
 from claudebench.work.issues.text import QUOTATION, find_dependencies, reveal_invisible, visible_text, without_quotes
+from claudebench.work.pull_requests import markdown_blocks
+
+if TYPE_CHECKING:
+    import pytest
 
 
 @for_each_row(
@@ -68,3 +74,9 @@ def test_closing_line_keeps_trailers_last() -> None:
     message = add_closing_line("Fix it\n\nWhy.\n\nSigned-off-by: Ada", "Closes #3")
     assert message == "Fix it\n\nWhy.\n\nCloses #3\n\nSigned-off-by: Ada"
     assert add_closing_line(message, "Closes #3") == message
+
+
+def test_a_text_that_parses_too_slowly_is_a_quotation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A pattern that would take the parser minutes is given up, and none of it counts as its author's words."""
+    monkeypatch.setattr(markdown_blocks, "PARSE_CPU_S_MAX", 0.01)
+    assert without_quotes(">#\nb\n" * 1_000) == QUOTATION

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 from claudebench.work.forge.http import ForgeApi
-from claudebench.work.forge.model import CiJob, CiResult, ForgeLineComment
+from claudebench.work.forge.model import CiJob, CiResult, ForgeLineComment, ForgeListTooLong
 from claudebench.work.forge.replies import (
     RestComment,
     RestEntry,
@@ -121,7 +121,7 @@ class GiteaForge(RestForge):
                 is_last = len(entries) >= int(total) or (is_last and number * PAGE_SIZE >= int(total))
             if is_last:
                 return [entries[key] for key in sorted(entries)]
-        raise self._too_many_pages(path)
+        raise ForgeListTooLong(path, f"{PAGES_MAX} pages")
 
     async def _list_unpaged(self, path: str, shape: type[Entry]) -> list[Entry]:
         entries = self._api.decode_list(await self._api.fetch(path), shape)

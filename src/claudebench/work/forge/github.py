@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from claudebench.work.forge.http import ForgeApi
-from claudebench.work.forge.model import CiJob, CiResult, ForgeError, ForgeLineComment
+from claudebench.work.forge.model import CiJob, CiResult, ForgeError, ForgeLineComment, ForgeListTooLong
 from claudebench.work.forge.replies import RestComment, RestEntry, RestIssue, RestPull, RestReview, RestStatus, RestUser
 from claudebench.work.forge.rest import PAGES_MAX, Entry, RestForge, ignore_status, segment
 
@@ -184,7 +184,7 @@ class GitHubForge(RestForge):
             # A full page keeps its ETag when a further page appears, so its cached Link header can be out of date.
             if len(page) < PAGE_SIZE and 'rel="next"' not in reply.headers.get("link", ""):
                 return [entries[key] for key in sorted(entries)]
-        raise self._too_many_pages(path)
+        raise ForgeListTooLong(path, f"{PAGES_MAX} pages")
 
     async def _list_labelled(self, label: str) -> list[RestIssue] | None:
         query = {} if "," in label else {"labels": label}  # a comma separates labels

@@ -1,7 +1,7 @@
 """The interface to a forge, and the records that it returns. `discovery.open_forge` opens one.
 
 Every text is raw and untrusted. Its author's `role` states whether it may reach an agent.
-A list is always complete: one that exceeds the limits raises ForgeError. Times are seconds since the epoch.
+A list is always complete: one that exceeds the limits raises ForgeListTooLong. Times are seconds since the epoch.
 """
 
 from __future__ import annotations
@@ -34,6 +34,13 @@ class ForgeError(Exception):
         self.is_temporary = is_temporary
         self.retry_at = retry_at
         self.status = status
+
+
+class ForgeListTooLong(ForgeError):
+    """A list exceeds our limits. Anybody who can comment can cause that."""
+
+    def __init__(self, path: str, limit: str) -> None:
+        super().__init__(f"{path} exceeds the limit of {limit}; if it contains spam, delete that and block its author.")
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from claudebench.work.forge.model import (
     ForgeComment,
     ForgeError,
     ForgeIssue,
+    ForgeListTooLong,
     ForgePullRequest,
     ForgeReview,
 )
@@ -45,6 +46,7 @@ TITLES_MAX = 10_000  # whose author is remembered
 LOG_BYTES_MAX = 256 * 1024  # enough to reach back past a job's clean-up steps
 LOG_CHARACTERS_MAX = 12_000
 DELETED_AUTHOR = ForgeAuthor("ghost", "outsider")
+UNKNOWN_AUTHOR = ForgeAuthor("an unknown account", "outsider")
 _LOG_NOISE = re.compile(
     r"""
     ^\ufeff? \d{4}-\d\d-\d\dT[\d:.]+Z [ ]?   # a line's timestamp
@@ -234,9 +236,6 @@ class RestForge(ABC):
     def _owner(self) -> str:
         return self._current_name.partition("/")[0]
 
-    def _too_many_pages(self, path: str) -> ForgeError:
-        return ForgeError(f"The list {path} on {self._api.host} exceeds the limit of {PAGES_MAX} pages.")
-
     async def _has_write_permission(self, user: RestUser) -> bool:
         access = await self._api.get(f"{self._path}/collaborators/{segment(user.login)}/permission", RestCollaborator)
         return access.permission in {"write", "maintain", "admin", "owner"}
@@ -265,7 +264,10 @@ class RestForge(ABC):
             self._title_authors.clear()
         key = (issue.number, issue.title)
         if key not in self._title_authors:
-            self._title_authors[key] = await self._find_title_author(issue)
+            try:
+                self._title_authors[key] = await self._find_title_author(issue)
+            except ForgeListTooLong:  # one flooded issue must not fail the whole list
+                return UNKNOWN_AUTHOR
         title_author = await self._identify(self._title_authors[key])
         return author if title_author.is_writer else title_author
 

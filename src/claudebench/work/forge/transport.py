@@ -18,7 +18,7 @@ from urllib.request import getproxies, proxy_bypass
 
 import httpcore2
 
-from claudebench.work.forge.model import ForgeError
+from claudebench.work.forge.model import ForgeError, ForgeListTooLong
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -61,7 +61,7 @@ class ForgeTransport:
                 asyncio.timeout(REQUEST_TIMEOUT_S),
                 pool.stream(method, url, headers=all_headers, content=body, extensions=extensions) as response,
             ):
-                return await _read(response, host, tail_bytes)
+                return await _read(response, url, tail_bytes)
         except httpcore2.ProxyError:
             raise ForgeError(f"The proxy in HTTPS_PROXY refuses to connect to {host}.", is_temporary=True) from None
         except NETWORK_ERRORS as error:
@@ -118,7 +118,7 @@ def _parse_proxy(url: str) -> httpcore2.Proxy:
     return httpcore2.Proxy(f"{parts.scheme}://{host}", login)
 
 
-async def _read(response: httpcore2.Response, host: str, tail_bytes: int) -> ForgeReply:
+async def _read(response: httpcore2.Response, url: str, tail_bytes: int) -> ForgeReply:
     body = bytearray()
     async with aclosing(response.aiter_stream()) as chunks:
         async for chunk in chunks:
@@ -126,7 +126,7 @@ async def _read(response: httpcore2.Response, host: str, tail_bytes: int) -> For
             if tail_bytes:
                 del body[:-tail_bytes]
             elif len(body) > REPLY_BYTES_MAX:
-                raise ForgeError(f"A reply from {host} exceeds the limit of {REPLY_BYTES_MAX // 2**20} MB.")
+                raise ForgeListTooLong(urlsplit(url).path, f"{REPLY_BYTES_MAX // 2**20} MB")
     headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
     return ForgeReply(response.status, headers, bytes(body))
 

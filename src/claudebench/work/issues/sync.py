@@ -141,7 +141,7 @@ class IssueSync:
     def _in_import_order(self, known: IssuePass) -> list[ForgeIssue]:
         """Return the listed issues that need work: oldest first, but each after its dependencies."""
         unvisited = {number for number, issue in known.listed.items() if not self._is_synced(known, issue)}
-        dependencies = {number: find_dependencies(known.listed[number].body) for number in unvisited}
+        dependencies = {number: _list_dependencies(known.listed[number]) for number in unvisited}
         ordered = []
         for oldest in sorted(unvisited):
             path = [oldest] if oldest in unvisited else []
@@ -187,7 +187,7 @@ class IssueSync:
 
     async def _find_blocker(self, known: IssuePass, issue: ForgeIssue) -> int | None:
         """Return an open issue without a task on which an issue depends. A person may be working on it."""
-        for number in find_dependencies(issue.body):
+        for number in _list_dependencies(issue):
             # Dependencies come first, so one that is still to come closes a cycle.
             is_cycle = number == issue.number or (number in known.listed and number not in known.visited)
             if number in known.records or is_cycle:
@@ -322,3 +322,8 @@ class IssueSync:
 def _sync_state(known: IssuePass, issue: ForgeIssue) -> tuple[ForgeIssue, list[str]]:
     """Return a value that changes whenever an issue or its task needs attention."""
     return issue, [public_question_key(task) for task in known.asking.get(issue.number, [])]
+
+
+def _list_dependencies(issue: ForgeIssue) -> list[int]:
+    # An outsider's text must cause no requests. The server applies its dependencies at the approval.
+    return find_dependencies(issue.body) if issue.author.is_writer else []

@@ -8,12 +8,9 @@ from __future__ import annotations
 import re
 import unicodedata
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from claudebench.work.issues.model import BODY_LENGTH_MAX
-
-if TYPE_CHECKING:
-    from markdown_it.token import Token
+from claudebench.work.pull_requests.markdown_blocks import parse_blocks
 
 DEPENDENCIES_MAX = 32
 QUOTATION = "> (quotation left out)"
@@ -55,7 +52,7 @@ def visible_text(markdown: str) -> str:
     """Return Markdown without its HTML comments and other hidden text. Code stays as it is."""
     lines = _split_lines(markdown)
     lower_case = markdown[:BODY_LENGTH_MAX].lower()
-    for token in _parse_blocks(lines):
+    for token in parse_blocks("\n".join(lines)):
         if token.type == "definition" and token.map:  # such as `[//]: # (hidden)`
             start, end = token.map
             label = f"[{token.meta['label']}]"
@@ -91,12 +88,6 @@ def _is_invisible(char: str) -> bool:
     return char not in "\n\t" and unicodedata.category(char) != "Zs"
 
 
-def _parse_blocks(lines: list[str]) -> list[Token]:
-    from markdown_it import MarkdownIt  # noqa: PLC0415 - would slow down each start of the server
-
-    return MarkdownIt("commonmark", {"inline_definitions": True}).disable("inline").parse("\n".join(lines))
-
-
 def _split_lines(markdown: str) -> list[str]:
     return re.split(r"\r\n?|\n", markdown[:BODY_LENGTH_MAX])
 
@@ -105,7 +96,7 @@ def _split_blocks(markdown: str, token_types: tuple[str, ...]) -> list[tuple[boo
     """Split Markdown into runs of lines. Each comes with whether it is inside a block of one of the types."""
     lines = _split_lines(markdown)
     inside: set[int] = set()
-    for token in _parse_blocks(lines):
+    for token in parse_blocks("\n".join(lines)):
         if token.type in token_types and token.map:
             inside.update(range(*token.map))
     runs = groupby(range(len(lines)), key=lambda index: index in inside)

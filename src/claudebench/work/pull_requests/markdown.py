@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import re
 
-from markdown_it import MarkdownIt
-
 from claudebench.work.commit_message import CONTROL_CHARACTER, LINE_LENGTH, LIST_MARKER, TRAILER
+from claudebench.work.pull_requests.markdown_blocks import parse_blocks
 
 ZERO_WIDTH_SPACE = "\u200b"
 CLOSING_REFERENCE = re.compile(
@@ -37,7 +36,7 @@ def to_markdown(text: str) -> str:
     text = CONTROL_CHARACTER.sub("", text)
     lines = text.split("\n")
     blocks = []
-    for token in MarkdownIt("commonmark").disable(["html_block", "reference", "inline"]).parse(text):
+    for token in parse_blocks(text, "html_block", "reference"):
         if token.level > 0 or not token.map:
             continue
         if token.type in {"fence", "code_block"}:

@@ -5,12 +5,13 @@ The server's record changes last, because no pass looks at the pull request afte
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from claudebench.work.forge.comments import find_own, write_comment
-from claudebench.work.forge.model import ForgeError
+from claudebench.work.forge.model import ForgeError, ForgeListTooLong
 from claudebench.work.issues.records import find_issue
 from claudebench.work.pull_requests.markdown import to_code
 from claudebench.work.pull_requests.model import PullRequestState
@@ -64,8 +65,9 @@ async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
 
 async def _record_merged(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     await tracked.recheck.stop()
-    if find_own(await tracked.forge.list_comments(tracked.thread), STATUS_KEY):
-        await _write_last_status(tracked, "Merged. Further comments do not reach the agent.")
+    with suppress(ForgeListTooLong):
+        if find_own(await tracked.forge.list_comments(tracked.thread), STATUS_KEY):
+            await _write_last_status(tracked, "Merged. Further comments do not reach the agent.")
     revisions = await tracked.branches.read_merged_revisions(tracked.record, pull.head)
     seen = replace(tracked.record, state=PullRequestState.MERGED, head=pull.head, reason="")
     tracked.record = await tracked.records.record(seen, merged_into=pull.merge_commit, merged_revisions=revisions)
