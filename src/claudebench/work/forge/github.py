@@ -207,6 +207,8 @@ class GitHubForge(RestForge):
     async def _read_role(self, user: RestUser) -> AuthorRole:
         if user.type == "Bot":
             return "bot"
+        if user.type == "Mannequin":  # stands for an imported author, and can share its login with a real account
+            return "outsider"
         # `author_association` would not do: a MEMBER or a COLLABORATOR may have read access only.
         with ignore_status(HTTPStatus.NOT_FOUND):
             if await self._has_write_permission(user):

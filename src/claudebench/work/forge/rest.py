@@ -79,7 +79,7 @@ class RestForge(ABC):
         self.repository = repository
         self._api = api
         self._current_name = repository.full_name
-        self._roles: dict[str, AuthorRole] = {}
+        self._roles: dict[tuple[int, str], AuthorRole] = {}
         self._roles_read_at = monotonic()
         self._title_authors: dict[tuple[int, str], RestUser | None] = {}
 
@@ -251,9 +251,10 @@ class RestForge(ABC):
         if monotonic() >= self._roles_read_at + ROLE_CACHE_S:
             self._roles.clear()
             self._roles_read_at = monotonic()
-        if user.login not in self._roles:
-            self._roles[user.login] = await self._read_role(user)
-        return ForgeAuthor(user.login, self._roles[user.login])
+        account = (user.id, user.login)  # anybody can take a writer's former login
+        if account not in self._roles:
+            self._roles[account] = await self._read_role(user)
+        return ForgeAuthor(user.login, self._roles[account])
 
     async def _author_of_issue(self, issue: RestIssue) -> ForgeAuthor:
         author = await self._author_of(issue)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from claudebench.errors import count_noun
 from claudebench.work.issues.questions import QuestionMirror
 from claudebench.work.model import fit, list_names
@@ -19,6 +21,7 @@ from claudebench.work.pull_sync.tracked import RoundCause
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.work.change import LineComment
     from claudebench.work.forge.model import CiJob, CiResult, ForgeComment, ForgePullRequest
     from claudebench.work.pull_requests.branch_queue import PullBranchView
     from claudebench.work.pull_sync.reviews import ReviewRemark
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
 
 OTHER_JOBS_WAIT_S = 900  # after a job has failed; some jobs stay pending until a person acts
 JOB_NAME_BYTES_MAX = 100
+UNKNOWN_PATH = "(a file that the branch does not have)"
 OPTIONAL_REMARKS = (
     "Remarks in an approval do not start the agent, because a push can dismiss the approval. "
     "To have them addressed, ask for that in a comment."
@@ -157,10 +161,20 @@ class OpenPullPass:
             self._notes.append(OPTIONAL_REMARKS)
             return
         feedback = describe_remarks(remarks, has_approval=has_approval)
+        feedback.comments = await self._without_unknown_paths(feedback.comments)
         if jobs := self._inherited_failures:  # the remarks may ask for their repair
             failure = await describe_failed_jobs(self._forge, self._pull.head, jobs, self._tracked.mask)
             feedback.output = failure.output
         self._causes.append(RoundCause(feedback, count_noun(len(remarks), "comment")))
+
+    async def _without_unknown_paths(self, comments: list[LineComment]) -> list[LineComment]:
+        """Replace each path that names no file. On Gitea, a stranger who begins a thread can put any text there."""
+        trial = self._view.trial
+        files = set()
+        for commit in (trial.fork, trial.head or trial.target):
+            listing = await self._tracked.queue.git.run("ls-tree", "-r", "-z", "--name-only", "--full-tree", commit)
+            files.update(listing.split("\0"))
+        return [comment if comment.path in files else replace(comment, path=UNKNOWN_PATH) for comment in comments]
 
     async def _is_unchanged(self) -> bool:
         # The pull request's own squash moves the target too, and can look like a conflict.
