@@ -41,6 +41,7 @@ async def test_only_the_user_writes_a_pull_request(team: Team) -> None:
         with pytest.raises(Unauthorized):
             await records.deliver(record.series, REVIEW)
     assert await PullRequestRecords(bob.person.call).list_active(writable=True) == []
+    assert await PullRequestRecords(team.operator.call).list_active(writable=True) == []
     assert (await ada.agents.call("task.get", id="t-1"))["comments"][0]["isInstruction"]
 
 

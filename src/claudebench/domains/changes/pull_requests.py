@@ -46,6 +46,8 @@ SCRIPTS = (ASSIGN, LIST, RECORD, DELIVER)
 REASON_MAX = 1_000  # characters
 _pack = msgspec.msgpack.Encoder().encode
 
+# Other users' workers put a target into refspecs and paths.
+BRANCH_NAME = r"^(?!.*\.\.)[^\x00-\x20\x7f~^:?*\[\\]+$(?!\n)"
 RepositoryKey = Annotated[str, Meta(min_length=1, max_length=500)]
 PullSeries = Annotated[SeriesName, Meta(description="The pull request's series, or its task's id")]
 
@@ -54,7 +56,15 @@ class PullRequestAssignRequest(ChangeRequest):
     task_id: Id
     epoch: Annotated[Count, Meta(description="Epoch of the task when it was claimed")]
     repository: Annotated[RepositoryKey, Meta(description="Such as `github.com/acme/shop`")]
-    target: Annotated[str, Meta(min_length=1, max_length=500, description="The name of the target branch")]
+    target: Annotated[
+        str,
+        Meta(
+            max_length=500,
+            pattern=BRANCH_NAME,
+            description="The name of the target branch",
+            extra={"form": "a branch name"},
+        ),
+    ]
 
 
 class PullRequestListRequest(ChangeRequest):
@@ -63,7 +73,7 @@ class PullRequestListRequest(ChangeRequest):
         Meta(description="Return the latest records of these tasks or series instead, in any state"),
     ] = None
     repository: Annotated[RepositoryKey | None, Meta(description="Only this repository's records")] = None
-    writable: Annotated[bool, Meta(description="Only the records that the caller's user may write")] = False
+    writable: Annotated[bool, Meta(description="Only the records of tasks that the user owns or has begun")] = False
     cursor: Annotated[PageCursor | None, Meta(description="The `nextCursor` of the previous page")] = None
 
 
@@ -198,8 +208,8 @@ async def assign(request: PullRequestAssignRequest, context: Context, store: Pul
 @handler("pull_request.list", right="read", changes=False)
 async def list_(request: PullRequestListRequest, context: Context, store: PullRequestStore) -> PullRequestPage:
     """Return a page of the pull requests that are neither merged nor closed, oldest first."""
-    is_limited = request.writable and not context.identity.has_right("operator")
-    return await store.list(context.workspace, request, context.identity.member if is_limited else None)
+    # An operator may write all records, but their worker must not publish or check what any member has recorded.
+    return await store.list(context.workspace, request, context.identity.member if request.writable else None)
 
 
 @handler("pull_request.record", right="person", idempotent=True)

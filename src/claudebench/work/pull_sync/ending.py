@@ -46,6 +46,16 @@ async def close_unwanted(tracked: TrackedPull) -> None:
     await _record_closed(tracked, reason)
 
 
+async def disown(tracked: TrackedPull) -> None:
+    """Leave a pull request alone that is not from the recorded branch. The record ends when its task is dropped."""
+    record = tracked.record
+    problem = f"{tracked.name} is not from {record.branch}"
+    if is_cancelled(record):
+        await tracked.store(state=PullRequestState.CLOSED, reason=problem)
+    else:
+        await tracked.report_problem(f"{problem}; to end its task: claudebench review drop {record.task_id}")
+
+
 async def record_end(tracked: TrackedPull, pull: ForgePullRequest) -> None:
     """Record that a pull request was merged or closed on the forge."""
     record = tracked.record

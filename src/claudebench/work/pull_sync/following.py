@@ -12,7 +12,7 @@ from claudebench.work.issues.questions import QuestionMirror
 from claudebench.work.model import fit, list_names
 from claudebench.work.pull_requests.branches import BranchState
 from claudebench.work.pull_requests.markdown import to_markdown
-from claudebench.work.pull_sync.ending import close_unwanted, is_cancelled, record_end
+from claudebench.work.pull_sync.ending import close_unwanted, disown, is_cancelled, record_end
 from claudebench.work.pull_sync.failures import asks_only_about_ci, ci_key, describe_failed_jobs, is_same_job
 from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved, is_for_colleague
 from claudebench.work.pull_sync.status import post_reply, update_status
@@ -40,6 +40,9 @@ FOR_COLLEAGUE = "A comment that begins with a colleague's `@name` does not reach
 async def follow_pull_request(tracked: TrackedPull) -> None:
     """Act on whatever has happened to a pull request that is recorded as open."""
     pull = await tracked.forge.get_pull_request(tracked.record.number)
+    if pull.branch != tracked.record.branch:  # a colleague can write any number into a record
+        await disown(tracked)
+        return
     if pull.state != "open":
         await record_end(tracked, pull)
         return
