@@ -24,6 +24,7 @@ from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushRefused
 from claudebench.work.merge_queue.replay import ReplayStep
+from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.merging.three_way import find_markers
 from claudebench.work.model import CheckResult, TaskStage, list_names
 
@@ -355,6 +356,9 @@ class BatchLander:
                 entry.answer(LandingVerdict("unchanged"))
             return steps
 
+        if unscreened := await self._find_unscreened(entry, tree, merged.tree):
+            entry.answer(LandingVerdict("conflict", conflicts=unscreened))  # its next round screens the new paths
+
         extended = [*steps, ReplayStep(entry.commit, merged.tree)]
         is_correction = any(step.source.change_id == change_id for step in steps)
         if is_correction and not await self._is_merged_locally(view.changes[change_id].commits[-1]):
@@ -363,7 +367,7 @@ class BatchLander:
         if entry.held_by:
             await _report_stage([entry], TaskStage.WAITING_FOR_REPAIR)
             return steps
-        if entry.verdict.done():  # its submitter has stopped waiting meanwhile
+        if entry.verdict.done():  # it was just answered, or its submitter has stopped waiting meanwhile
             return steps
         self._batch.append(entry)
         return _mark_if_follow_up(extended, entry.submission, was_merged=bool(record and record.merged_revision))
@@ -373,6 +377,13 @@ class BatchLander:
         conflicts = self.queue.list_conflicts(view.tips.target)
         marked = await find_markers(self.queue.git, tree, conflicts)
         return [path for path in conflicts if path in marked or path not in entry.submission.shown_conflicts]
+
+    async def _find_unscreened(self, entry: QueueEntry, before: str, after: str) -> list[str]:
+        """Return the CI files into which a merge has carried a revision's edits, by following a rename."""
+        if not self.queue.holds_ci_files or after == entry.commit.tree:
+            return []
+        changed = await self.queue.replayer.list_paths(before, after)
+        return sorted(filter(is_ci_file, changed - entry.paths))
 
     async def _is_merged_locally(self, commit: SeriesCommit) -> bool:
         """Return whether the user has merged a revision, but not pushed it yet."""

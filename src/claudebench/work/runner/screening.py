@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
 from claudebench.work.merge_queue.changes import describe_change
-from claudebench.work.merge_queue.risks.rules import RULES, Risk, fold_path
+from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
 
 if TYPE_CHECKING:
@@ -24,7 +24,6 @@ disguise it: leave it, and the user will decide. The findings:"""
 CI_INSTRUCTIONS = """\
 Your change has not landed yet, because it changes CI files, which only the user can allow. Follow the latest answer \
 in the comments. If the task still needs these edits, leave them, and the user will be asked again. The files:"""
-CI_FOLDERS = frozenset({".github", ".gitlab"})  # as a link, such a folder would put other files in the CI's place
 
 
 async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
@@ -52,18 +51,13 @@ async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: R
     queue = attempt.queue
     if not queue.holds_ci_files:
         return []
-    findings = await queue.screener.find_ci_changes(*revision.snapshot, _is_ci_file, attempt.change.allowed)
+    findings = await queue.screener.find_ci_changes(*revision.snapshot, is_ci_file, attempt.change.allowed)
     if findings:
         details = await describe_change(queue.git, queue.project, [revision.snapshot])
         details.summary = state.summary
         details.agent = state.author
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     return findings
-
-
-def _is_ci_file(path: str) -> bool:
-    path = fold_path(path)
-    return path in CI_FOLDERS or any(rule.path.search(path) for rule in RULES if rule.risk is Risk.CI)
 
 
 def is_allowed(state: RoundState, change: ChangeRecord) -> bool:

@@ -118,8 +118,16 @@ RULES = (
 
     RiskRule(Risk.CI, r"^\.github/(workflows|actions) ^\.(circleci|buildkite|woodpecker|forgejo|gitea|gitlab/ci)"),
     RiskRule(Risk.CI, r"jenkinsfile ^\.?(gitlab-ci|travis|drone|cirrus|appveyor|(azure|bitbucket)-pipelines)\.ya?ml"),
+    RiskRule(Risk.CI, r"^\.(drone|cirrus)\.(star|jsonnet) ^\.woodpecker\.ya?ml ^\.(semaphore|teamcity|tekton)"),
 )
 # fmt: on
+CI_FOLDERS = frozenset({".github", ".gitlab"})  # as a link, such a folder would put other files in the CI's place
+
+
+def is_ci_file(path: str) -> bool:
+    """Return whether a path determines what a CI service runs."""
+    path = fold_path(path)
+    return path in CI_FOLDERS or any(rule.path.search(path) for rule in RULES if rule.risk is Risk.CI)
 
 
 def fold_path(path: str) -> str:
