@@ -6,6 +6,7 @@ The result closes no issue, mentions nobody, loads no image, hides nothing, and 
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 from claudebench.work.commit_message import CONTROL_CHARACTER, LINE_LENGTH, LIST_MARKER, TRAILER
 from claudebench.work.pull_requests.markdown_blocks import parse_blocks
@@ -17,6 +18,14 @@ CLOSING_REFERENCE = re.compile(
     (?P<issue>(?:[-\w.]{1,99}/[-\w.]{1,99})?[#!]\d+ | GH-\d+ | https?://\S{1,300}?/(?:issues|pulls?)/\d+)
     """,
     re.IGNORECASE | re.VERBOSE,
+)
+WORKTREE_PREFIX = re.compile(r"(?<![\w./])~?/[^\s`'\"()\[\]]{1,300}?\.worktrees/[\w.-]+/")
+PRIVATE_VALUE = re.compile(
+    r"""
+    (?P<name> \b[A-Z][A-Z\d_]*+= | -(?:password|token|secret|key)[=\ ] | ://(?=[^\s/@]*+@) )
+    (?: "[^"]*" | '[^']*' | \S+ )
+    """,
+    re.VERBOSE,
 )
 MENTION_START = re.compile(r"(?<![A-Za-z0-9])@(?=\w)")
 MENTION_IN_TITLE = re.compile(r"(?<![\w`])@[-\w]++(?!/)")  # `@types/node` is a package
@@ -33,7 +42,7 @@ BLOCK_SYNTAX = re.compile(r"^(?=#+(?:\s|$)|[-=]+\s*$|/)")  # a heading, or a bot
 
 def to_markdown(text: str) -> str:
     """Return a commit message's body, or a similar text, as Markdown. Lists and code keep their form."""
-    text = CONTROL_CHARACTER.sub("", text)
+    text = without_local_paths(CONTROL_CHARACTER.sub("", text))
     lines = text.split("\n")
     blocks = []
     for token in parse_blocks(text, "html_block", "reference"):
@@ -48,7 +57,8 @@ def to_markdown(text: str) -> str:
 
 
 def to_code(text: str) -> str:
-    """Return a name or a command as a code span."""
+    """Return a name or a command as a code span, without the values that can be passwords."""
+    text = PRIVATE_VALUE.sub(r"\g<name>***", without_local_paths(text))
     line = " ".join(CONTROL_CHARACTER.sub("", text).replace("`", "'").split())
     return _disarm(f"`{line}`")
 
@@ -56,7 +66,23 @@ def to_code(text: str) -> str:
 def to_title(subject: str) -> str:
     """Return a commit's subject as a title. It gets no invisible characters, because a squash commits it again."""
     line = " ".join(CONTROL_CHARACTER.sub("", subject).split())
-    return MENTION_IN_TITLE.sub(r"`\g<0>`", _keep_issues_open(line))
+    return MENTION_IN_TITLE.sub(r"`\g<0>`", keep_issues_open(line))
+
+
+def keep_issues_open(text: str, *exceptions: str) -> str:
+    """Turn `Fixes #12` into `Fixes issue #12`, which only links to the issue. `exceptions` are such as `#31`."""
+
+    def rephrase(match: re.Match[str]) -> str:
+        issue = match["issue"]
+        return match[0] if issue in exceptions else f"{match[0].removesuffix(issue)}issue {issue}"
+
+    return CLOSING_REFERENCE.sub(rephrase, text)
+
+
+def without_local_paths(text: str) -> str:
+    """Make the paths into a task's worktree relative, and replace the user's home folder with `~`."""
+    text = WORKTREE_PREFIX.sub("", text)
+    return re.sub(rf"(?<![\w.:]){re.escape(str(Path.home()))}/", "~/", text)
 
 
 def _unwrap(lines: list[str]) -> list[str]:
@@ -97,9 +123,4 @@ def _fence(code: str) -> str:
 def _disarm(markdown: str) -> str:
     # This applies to code too: bots read the raw text, and a squash can copy it into a commit message.
     markdown = MENTION_START.sub(f"@{ZERO_WIDTH_SPACE}", markdown)
-    return _keep_issues_open(markdown.replace("<!--", f"<{ZERO_WIDTH_SPACE}!--"))
-
-
-def _keep_issues_open(text: str) -> str:
-    """Turn `Fixes #12` into `Fixes issue #12`, which only links to the issue."""
-    return CLOSING_REFERENCE.sub(lambda match: f"{match[0].removesuffix(match['issue'])}issue {match['issue']}", text)
+    return keep_issues_open(markdown.replace("<!--", f"<{ZERO_WIDTH_SPACE}!--"))

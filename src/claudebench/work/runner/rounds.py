@@ -22,8 +22,9 @@ from claudebench.work.commit_message import (
     without_task_trailer,
     write_message,
 )
-from claudebench.work.issues.closing import find_closing_line
+from claudebench.work.issues.closing import find_closing_line, list_closable
 from claudebench.work.issues.model import ISSUE_LABEL
+from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -31,6 +32,7 @@ from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskS
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
 from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
+from claudebench.work.pull_requests.markdown import keep_issues_open, without_local_paths
 from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
@@ -308,9 +310,14 @@ class TaskRounds:
         draft = self._state.message or default_message(title, self._state.summary)
         task = self._job.task
         may_have_issue = "parentId" in task or ISSUE_LABEL in task.get("labels", ())
-        if may_have_issue and not is_pull_series(change.series):  # a pull request closes its issue itself
-            draft = add_closing_line(draft, await find_closing_line(self._attempt.programs.call, task))
-        message = write_message(draft, self._job.id, change.id, number)
+        call = self._attempt.programs.call
+        issue = await find_issue(call, self._job.id) if may_have_issue else None
+        if issue and not is_pull_series(change.series):  # a pull request closes its issue itself
+            draft = add_closing_line(draft, await find_closing_line(call, task, issue))
+        is_for_forge = issue or is_pull_series(change.series)
+        message = write_message(without_local_paths(draft) if is_for_forge else draft, self._job.id, change.id, number)
+        if is_for_forge:  # only now, because tidying a message can join a keyword and a number
+            message = keep_issues_open(message, *list_closable(task, issue))
         follow_up_message = mark_follow_up(message) if change.landed_revision else ""
         return Revision(number, snapshot, message, follow_up_message)
 
