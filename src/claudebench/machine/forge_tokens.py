@@ -25,6 +25,11 @@ def withhold_tokens() -> None:
         _withheld[name] = os.environ.pop(name)
 
 
+def read_withheld() -> dict[str, str]:
+    """Return the withheld variables."""
+    return dict(_withheld)
+
+
 def read_tokens() -> dict[str, str]:
     """Return the token variables, including the withheld ones."""
     return _withheld | {name: os.environ[name] for name in TOKEN_VARIABLES.intersection(os.environ)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import secrets
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
@@ -13,7 +14,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from claudebench.amounts import Amount, describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
+from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
 from claudebench.work.git import GitError
+from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -445,6 +448,7 @@ async def _run_and_report(
 ) -> dict[str, Any]:
     reporter.start(job, is_revision=is_revision)
     try:
+        await _withhold_tokens_for(client, job, reporter)
         result = await run_task(job)
     except (Exception, asyncio.CancelledError) as error:
         outcome, reason = _describe_end(job, error)
@@ -463,6 +467,20 @@ async def _run_and_report(
     outcome = "" if "commit" in result else "completed"  # a change with a commit was already reported as landed
     reporter.end(job, outcome, result.get("summary", ""))
     return result
+
+
+async def _withhold_tokens_for(client: AsyncClient, job: Job, reporter: WorkerReporter) -> None:
+    """Stop passing on forge tokens when a worker without `--issues` or `--pull-requests` gets a forge's task."""
+    names = sorted(TOKEN_VARIABLES.intersection(os.environ))
+    if not names:
+        return
+    try:
+        link = await find_issue(client.call, job.id) or await PullRequestRecords(client.call).find(job.id)
+    except ClaudeBenchError as error:
+        raise TaskInterrupted(error.message) from None
+    if link:
+        withhold_tokens()
+        reporter.announce("withheld", f"{job.id} is for {link.repository}, so no program gets {list_names(names)} now")
 
 
 async def _was_taken_over(client: AsyncClient, job: Job) -> bool:

@@ -11,6 +11,7 @@ import hashlib
 import os
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from claudebench.machine.forge_tokens import read_withheld
 from claudebench.work.change import FINDING_TEXT_MAX, FINDINGS_MAX, ScreeningFinding
 from claudebench.work.model import fit
 from claudebench.work.screening.blobs import BlobSearch
@@ -28,6 +29,7 @@ FILE_MIB_MAX = 10
 FILE_BYTES_MAX = FILE_MIB_MAX << 20
 LOOKUPS_MAX = 1_000  # values that are looked up in the target; further ones count as new
 LOOKUP_BYTES_MAX = 1 << 20
+TOKEN_LENGTH_MIN = 20  # a shorter one is a placeholder
 MESSAGE = "the commit message"
 MODES_WITHOUT_BLOB = ("000000", "160000")  # an absent file, and a submodule
 GREP = ("grep", "--fixed-strings", "--text", "--only-matching", "-h", "--no-color", "--no-line-number", "--no-column")
@@ -74,7 +76,11 @@ class ChangeScreener:
             self.is_loaded = True
 
     def _read_values(self, paths: list[str]) -> dict[bytes, str]:
-        return read_included_values(self._checkout.top, [path for path in paths if not self._checkout.is_cache(path)])
+        values = read_included_values(self._checkout.top, [path for path in paths if not self._checkout.is_cache(path)])
+        for name, token in read_withheld().items():  # Gitea's tokens look like commit ids
+            if len(token.strip()) >= TOKEN_LENGTH_MIN:
+                values[os.fsencode(token.strip())] = f"the value of {name}"
+        return values
 
     def mask(self, value: T) -> T:
         """Return a copy of a text, list or struct with `***` in place of each secret."""
