@@ -85,6 +85,7 @@ async def _import(client: TerminalClient, repository: ForgeRepository, number: i
 
     git = Git(Path.cwd())
     async with open_issue_forge(git, repository) as forge:
+        repository = forge.repository  # after a rename, this has the former key
         issue = await forge.get_issue(number)
         if not issue:
             raise NotFound(f"{repository.full_name} has no issue #{number}; it may be a pull request, or have moved")

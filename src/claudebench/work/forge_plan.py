@@ -47,6 +47,7 @@ class ForgePlan:
 
     options: ForgeOptions
     repository: ForgeRepository
+    repository_id: int
     remote: str
     target: RemoteTarget | None
     user_token: str = field(repr=False)
@@ -64,7 +65,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
     try:
         remote = await find_remote(checkout.git, project)
         async with open_forge(checkout.git, remote) as forge:
-            await forge.check_access()
+            repository_id = await forge.check_access()
             if options.label:
                 await forge.list_issues(options.label)
             target = None
@@ -77,6 +78,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
     return ForgePlan(
         options=options,
         repository=forge.repository,
+        repository_id=repository_id,
         remote=remote,
         target=target,
         user_token=user_token,

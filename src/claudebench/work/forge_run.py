@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.work.forge.discovery import open_forge
+from claudebench.work.forge.renames import remember_repository, with_former_key
 from claudebench.work.forge_poller import ForgeDuty, ForgePoller
 from claudebench.work.issues.sync import IssueSync
 from claudebench.work.pull_requests.records import PullRequestRecords
@@ -67,6 +69,8 @@ async def open_forge_run(
 ) -> AsyncIterator[ForgeRun]:
     """Connect the merge queues to the forge. `report` receives a subject such as `#31`, an event and a text."""
     queue = queues.landed
+    await remember_repository(queue.git, plan.repository, plan.repository_id, queue.client.workspace)
+    plan = replace(plan, repository=await with_former_key(queue.git, plan.repository))
     options = plan.options
     repository = plan.repository.key
     user_client = AsyncClient(**queue.client.options() | {"token": plan.user_token})

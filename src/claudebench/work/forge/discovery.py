@@ -25,6 +25,7 @@ from claudebench.work.forge.gitea import GiteaForge
 from claudebench.work.forge.github import GitHubForge, is_github_cloud
 from claudebench.work.forge.http import ForgeToken
 from claudebench.work.forge.model import ForgeError, ForgeRepository
+from claudebench.work.forge.renames import with_former_key
 from claudebench.work.forge.transport import is_loopback
 from claudebench.work.git import GitError
 
@@ -63,7 +64,8 @@ class ForgeLogin:
 @asynccontextmanager
 async def open_forge(git: Git, remote: str) -> AsyncIterator[Forge]:
     """Open the repository behind a remote. Nothing is sent yet: call `check_access` first."""
-    async with _open(await find_remote_login(git, remote)) as forge:
+    login = await find_remote_login(git, remote)
+    async with _open(replace(login, repository=await with_former_key(git, login.repository))) as forge:
         yield forge
 
 
@@ -75,7 +77,7 @@ async def open_issue_forge(git: Git, repository: ForgeRepository) -> AsyncIterat
     login = await _find_login(repository, is_remote=repository.site in sites)
     if login is None:
         raise _missing_token(repository)
-    async with _open(login) as forge:
+    async with _open(replace(login, repository=await with_former_key(git, login.repository))) as forge:
         yield forge
 
 

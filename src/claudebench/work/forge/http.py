@@ -11,13 +11,16 @@ from dataclasses import dataclass, field, replace
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from time import localtime, strftime, time
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlencode, urljoin, urlsplit
 
 import msgspec
 
 from claudebench.work.forge.model import ForgeError
 from claudebench.work.forge.transport import ForgeReply, ForgeTransport
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
 
 T = TypeVar("T")
 
@@ -74,7 +77,10 @@ class EtagCache:
 
 
 class ForgeApi:
-    """The API at `url`, such as https://api.github.com. Paths are relative to it."""
+    """The API at `url`, such as https://api.github.com. Paths are relative to it.
+
+    `relocate` receives a path whose read was redirected, and returns the path to use instead.
+    """
 
     def __init__(self, url: str, token: ForgeToken, headers: dict[str, str]) -> None:
         if not (token.secret.isascii() and token.secret.isprintable()):
@@ -82,6 +88,7 @@ class ForgeApi:
         self.url = url
         self.host = urlsplit(url).netloc
         self.token_name = f"token from {token.source}"
+        self.relocate: Callable[[str], Awaitable[str]] | None = None
         self._token = token
         self._headers = headers
         self._transport = ForgeTransport()
@@ -95,13 +102,21 @@ class ForgeApi:
 
     async def fetch(self, path: str, **query: str | int) -> ForgeReply:
         """Read a resource. If the forge reports that it is unchanged, return the earlier reply."""
+        reply = await self._fetch_once(path, query)
+        location = urljoin(self.url, reply.headers.get("location", ""))
+        if self.relocate and reply.status in REDIRECTS and location.startswith(f"{self.url}/"):
+            reply = await self._fetch_once(await self.relocate(path), query)
+        self._raise_for_status(reply, f"GET {path}")
+        return reply
+
+    async def _fetch_once(self, path: str, query: dict[str, str | int]) -> ForgeReply:
         url = f"{self.url}{path}?{urlencode(query)}" if query else f"{self.url}{path}"
         cached = self._cache.get(url)
         reply = await self._send("GET", url, {"If-None-Match": cached.headers["etag"]} if cached else {})
         if cached and reply.status == HTTPStatus.NOT_MODIFIED:
             reply = cached
-        self._raise_for_status(reply, f"GET {path}")
-        self._cache.put(url, reply)
+        if reply.status == HTTPStatus.OK:
+            self._cache.put(url, reply)
         return reply
 
     async def write(self, method: str, path: str, shape: type[T], **fields: str) -> T:
@@ -195,7 +210,7 @@ class ForgeApi:
         elif status == HTTPStatus.FORBIDDEN:
             message = f"The {self.token_name} lacks a permission on {self.host}: {reason}."
         elif status in REDIRECTS:
-            message = f"{self.host} redirects {request}; if the repository was renamed, start again."
+            message = f"{self.host} redirects {request}; if the site has moved, update its address."
         else:
             message = f"{self.host} refused {request}: {reason}."
         raise ForgeError(message, status=status)

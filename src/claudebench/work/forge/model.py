@@ -50,6 +50,7 @@ class ForgeRepository:
     site: str
     owner: str
     name: str
+    former_key: str = ""  # from before a rename
 
     @property
     def full_name(self) -> str:
@@ -64,7 +65,7 @@ class ForgeRepository:
     @property
     def key(self) -> str:
         """The lasting name `host/owner/name`, in lower case. The host includes any port and sub-path."""
-        return self.url.partition("://")[2].lower()
+        return self.former_key or self.url.partition("://")[2].lower()
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,8 +213,8 @@ class Forge(Protocol):
     def repository(self) -> ForgeRepository:
         """The repository."""
 
-    async def check_access(self) -> None:
-        """Raise ForgeError unless the repository exists and the token's account has write access."""
+    async def check_access(self) -> int:
+        """Return the repository's id, which a rename keeps. Raise ForgeError unless the token has write access."""
 
     async def list_issues(self, label: str) -> list[ForgeIssue]:
         """Return the open issues with the label, oldest first. An unknown label raises ForgeError.

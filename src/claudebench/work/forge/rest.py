@@ -78,6 +78,7 @@ class RestForge(ABC):
     def __init__(self, repository: ForgeRepository, api: ForgeApi) -> None:
         self.repository = repository
         self._api = api
+        api.relocate = self._follow_rename
         self._current_name = repository.full_name
         self._roles: dict[tuple[int, str], AuthorRole] = {}
         self._roles_read_at = monotonic()
@@ -87,8 +88,8 @@ class RestForge(ABC):
         """Close the connections."""
         await self._api.aclose()
 
-    async def check_access(self) -> None:
-        """Raise ForgeError unless the token's account may push to the repository."""
+    async def check_access(self) -> int:
+        """Return the repository's id. Raise ForgeError unless the token's account may push to it."""
         found = None
         with ignore_status(HTTPStatus.NOT_FOUND):
             found = self._api.decode(await self._api.follow(f"{self._api.url}{self._path}"), RestRepository)
@@ -100,6 +101,7 @@ class RestForge(ABC):
                 "use a personal token of an account that may push there."
             )
         self._current_name = found.full_name  # a remote keeps working under a repository's former name
+        return found.id
 
     async def list_issues(self, label: str) -> list[ForgeIssue]:
         """Return the open issues with the label, oldest first."""
@@ -235,6 +237,11 @@ class RestForge(ABC):
     @property
     def _owner(self) -> str:
         return self._current_name.partition("/")[0]
+
+    async def _follow_rename(self, path: str) -> str:
+        """Return a path with the repository's current name. The redirect itself can lead to another repository."""
+        await self.check_access()
+        return re.sub(r"^/repos/[^/]+/[^/]+", self._path, path)
 
     async def _has_write_permission(self, user: RestUser) -> bool:
         access = await self._api.get(f"{self._path}/collaborators/{segment(user.login)}/permission", RestCollaborator)
