@@ -31,8 +31,12 @@ LOCAL_LANDED_REF = f"refs/heads/{LANDED}"
 SEEN_REF = "refs/claudebench/seen"  # the remote's landing branch, as this clone last saw it
 PROBE = "claudebench/probe"  # a temporary branch
 PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
-BRANCH_RULE = re.compile(r"protected branch|non-fast-forward|force.push|cannot lock|failed to update", re.IGNORECASE)
-"""Matches a remote's reasons for declining a push that concern the branch, and not the commits."""
+BRANCH_RULE = re.compile(
+    r"protected branch|non-fast-forward|force.push|cannot lock|failed to update"
+    r"|refusing to allow|creations being restricted|through a pull request|verified signatures|private email",  # GitHub
+    re.IGNORECASE,
+)
+"""Matches a remote's reasons for declining a push that concern the branch or the user, and not the commits."""
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 LFS_PATHS_MAX = 200  # of one download
 LFS_REFUSAL = re.compile(r"\((missing|corrupt)\)|missing object|unable to find source|\[(413|422)\]", re.IGNORECASE)
