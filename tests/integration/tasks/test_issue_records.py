@@ -12,7 +12,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, Unauthorized
 from claudebench.work.issues.closing import find_closing_line
 from claudebench.work.issues.model import PAGE_MAX
-from claudebench.work.issues.records import list_open_issues
+from claudebench.work.issues.records import find_issue, list_open_issues
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -132,10 +132,12 @@ async def test_parts_follow_their_issue(user: AsyncClient) -> None:
     assert await statuses(user) == ["cancelled"] * 3
     for _ in range(2):
         await send(user, comments=[{"key": "1", "text": "Use tabs"}])
+    issue = await find_issue(user.call, "t-1")
+    assert issue
     for closing_line in ("", "Closes #1"):
         part = await user.call("task.get", id=await claim(user))
         assert [comment["text"] for comment in part["comments"]] == ["Use tabs"]
-        assert await find_closing_line(user.call, part) == closing_line
+        assert await find_closing_line(user.call, part, issue) == closing_line
         await user.call("task.complete", id=part["id"], instanceId="w")
     assert await claim(user) == "t-1"
 

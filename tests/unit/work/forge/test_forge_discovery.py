@@ -10,16 +10,18 @@ import pytest
 from tests.integration.repositories import git, scratch_repository
 from tests.support.tables import for_each_row
 
+from claudebench.errors import SettingsError
 from claudebench.machine.forge_tokens import TOKEN_VARIABLES
 from claudebench.work.forge.discovery import find_remote_login, open_issue_forge, parse_issue_url
 from claudebench.work.forge.model import ForgeError, ForgeRepository
+from claudebench.work.forge.renames import remember_repository
 from claudebench.work.git import Git
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Like the real gh, it prefers the variable to its logins, for any host.
-GH = 'printenv GH_ENTERPRISE_TOKEN || { [ "$3" = --hostname=known.example ] && echo gh; }'
+# Like the real gh, it prefers the variable to its logins, for any host, and has a token for subdomains.
+GH = 'printenv GH_ENTERPRISE_TOKEN || case "$3" in *=known.example | *.github.com) echo gh; esac'
 SSH = 'if [ "$3" = Work ]; then echo hostname github.com; else echo "hostname $3"; fi'
 GITEA = {"GITEA_URL": "https://git.example.com:3000/code/"}
 
@@ -77,6 +79,8 @@ async def test_a_remote_gets_its_hosts_token(
         ("https://github.com@evil.example/acme/shop", {"GH_HOST": "hub.example"}),
         ("https://github.com.evil.example/acme/shop", GITEA),
         ("https://evil.example/x.ghe.com/acme/shop", {}),
+        ("https://evil.example/x.github.com/acme/shop", {}),
+        ("https://evil.github.com/acme/shop", {}),
         ("git@evil.example:acme/shop", GITEA),
         ("https://evil.ghe.com/acme/shop", {}),
         ("https://github.com/acme/shop", {"GH_HOST": "acme.ghe.com"}),
@@ -108,3 +112,17 @@ def test_an_issues_url_is_parsed() -> None:
     assert parse_issue_url(f"{repository.url}/issues/31#issuecomment-5") == (repository, 31)
     for url in (f"{repository.url}/pull/31", "https://github.com/../user/issues/1", "docs/a/issues/1"):
         assert parse_issue_url(url) is None
+
+
+async def test_a_rename_keeps_the_key_and_the_workspace(shop: Path) -> None:
+    """A new name needs the former workspace, and then has the former key. Another repository has its own."""
+    clone = Git(shop)
+    old, new, other = (ForgeRepository("https://github.com", "acme", name) for name in ("old", "new", "other"))
+    await remember_repository(clone, old, 7, "old-1")
+    with pytest.raises(SettingsError, match="init --workspace old-1"):
+        await remember_repository(clone, new, 7, "new-2")
+    await remember_repository(clone, new, 7, "old-1")
+    await remember_repository(clone, other, 8, "old-1")
+    for repository, key in ((new, old.key), (other, other.key)):
+        async with open_issue_forge(clone, repository) as forge:
+            assert forge.repository.key == key

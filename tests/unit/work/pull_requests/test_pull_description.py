@@ -12,7 +12,7 @@ from tests.support.tables import for_each_row
 from claudebench.work.git import Git
 from claudebench.work.model import CheckResult, CodeChange
 from claudebench.work.pull_requests.description import DescribedChange, PullRequestDescription, describe_changes
-from claudebench.work.pull_requests.markdown import to_markdown
+from claudebench.work.pull_requests.markdown import to_code, to_markdown
 from claudebench.work.pull_requests.template import fill_template, read_template
 
 if TYPE_CHECKING:
@@ -115,3 +115,9 @@ def test_a_revision_keeps_each_edit() -> None:
     assert "My words." in updated
     assert "Tests are removed" in updated
     assert revised.update("Mine", "All mine") == ("Mine", "All mine")
+
+
+def test_a_command_is_published_without_passwords() -> None:
+    """The values of variables, secret options and URLs with a login stay on the user's machine."""
+    command = "PGPASSWORD='a b' pytest --api-key=c --db postgres://me:d@host/x --cov=src"
+    assert to_code(command) == "`PGPASSWORD=*** pytest --api-key=*** --db postgres://*** --cov=src`"
