@@ -249,3 +249,10 @@ async def test_a_missing_permission_is_named(github: GitHubStandIn, forge: Forge
     with pytest.raises(ForgeError, match="give it pull_requests=write") as raised:
         await open_pull(forge)
     assert not raised.value.is_temporary
+
+
+async def test_a_mannequin_is_no_writer(github: GitHubStandIn, forge: Forge) -> None:
+    """Neither an imported author with a writer's login nor a deleted account is trusted."""
+    comments = [{"id": 1, "user": {"login": REVIEWER, "type": "Mannequin"}}, {"id": 2, "user": None}]
+    github.reply("GET /issues/1/comments", comments)
+    assert [comment.author.role for comment in await forge.list_comments(ISSUE)] == ["outsider", "outsider"]
