@@ -166,7 +166,8 @@ class MergeQueueRunner:
             await self._work(attempt, tip)
         elif change.is_done and await asyncio.to_thread(_has_local_worktree, job):
             async with self._worktrees.check_out(job.task, tip) as worktree:
-                await self._clean_up(attempt, worktree)
+                if not worktree.is_new:  # otherwise the task's worktree belongs to another clone on this machine
+                    await self._clean_up(attempt, worktree)
         if change.is_done and job.task.get("isSplit"):  # its landing was reported before its parts ran
             self._reporter.report(job, "completed", PARTS_COMPLETED)
         elif attempt.change.is_done:
