@@ -52,6 +52,7 @@ class RandomKiller:
             await asyncio.sleep(self._dice.uniform(*PAUSE_S))
             with self._user.hosted.gitea.down():
                 self.kills["Gitea"] += 1
+            self._user.hosted.replay_lost_pushes()
             await asyncio.sleep(self._dice.uniform(*PAUSE_S))
             self._dice.choice(self._user.workers).kill()
 

@@ -299,6 +299,19 @@ class HostedRepository:
             else:
                 return commit
 
+    def replay_lost_pushes(self) -> None:
+        """Run Gitea's hook again for each pull request whose latest push a killed Gitea has not processed."""
+        owner, name = self.full_name.split("/")
+        pusher = {"SSH_ORIGINAL_COMMAND": "git-receive-pack", "GITEA_PUSHER_NAME": OWNER, "GITEA_PUSHER_ID": "1"}
+        environment = {**os.environ, **pusher, "GITEA_REPO_USER_NAME": owner, "GITEA_REPO_NAME": name}
+        for pull in self.pulls("open"):
+            branch = pull["head"]["label"]
+            old = self.tip(f"refs/pull/{pull['number']}/head")
+            if old != self.tip(branch):
+                push = f"{old} {self.tip(branch)} refs/heads/{branch}\n".encode()
+                hook = self.bare / "hooks" / "post-receive.d" / "gitea"
+                subprocess.run([hook], input=push, cwd=self.bare, env=environment, check=True, capture_output=True)
+
     def branches(self) -> list[str]:
         """Return the names of the branches."""
         return git(self.bare, "branch", "--format=%(refname:short)").split()
