@@ -13,6 +13,7 @@ from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
+from claudebench.work.merge_queue.commit_log import read_log, read_paths
 from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
 from claudebench.work.merge_queue.merged import find_merged
 from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
@@ -240,10 +241,26 @@ class SeriesReader:
         """
         first = change.commits[0]
         target_revision = facts.target_revisions.get(change.id, 0)
-        if not 0 < target_revision < first.revision:
+        if not 0 < target_revision < change.revision:
             return False
+        if target_revision >= first.revision:
+            return await self._has_merged_withdrawn_file(change, facts)
         base_revisions = await read_merged_revisions(self._git, first.parent)
         return base_revisions.get(change.id, 0) < target_revision
+
+    async def _has_merged_withdrawn_file(self, change: SeriesChange, facts: BranchFacts) -> bool:
+        """Return whether the target's copy of a change adds a file that the series does not know.
+
+        A correction that stays a separate commit still takes the files that it deletes out of the earlier commits.
+        """
+        base = change.commits[0].parent
+        copies = await read_log(self._git, [facts.tips.target, f"^{base}"], f"--grep={change.id}")
+        if not copies:
+            return False
+        unknown_paths = await read_paths(self._git, copies) - await read_paths(self._git, facts.commits)
+        options = ("-r", "-z", "--name-only", "--diff-filter=A")
+        added = await self._git.run("diff-tree", *options, base, facts.tips.target, "--")
+        return not unknown_paths.isdisjoint(added.split("\0")[:-1])
 
     async def _find_merged_revision(self, change: SeriesChange, facts: BranchFacts) -> int:
         """Return the latest revision of a change that the target has, or 0."""
