@@ -186,6 +186,16 @@ async def test_a_flaky_job_needs_no_answer(polled: PolledShop, shop: BranchShop,
     assert (await shop.record()).is_ready
 
 
+async def test_a_cancelled_job_costs_no_round(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """Gitea reports it as a failure, but only a person can run it again."""
+    hosted.set_status(await polled.open(), "failure", description="Has been cancelled")
+
+    await polled.poll()
+
+    assert (await shop.record()).rounds == 0
+    assert "CI was cancelled" in polled.own_comments()
+
+
 async def test_a_waiting_branch_is_checked(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """Beyond the limit a branch waits. After a merge, its conflict is repaired before it is opened."""
     polled.restart(open_max=1)
