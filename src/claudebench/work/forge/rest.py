@@ -47,6 +47,14 @@ LOG_BYTES_MAX = 256 * 1024  # enough to reach back past a job's clean-up steps
 LOG_CHARACTERS_MAX = 12_000
 DELETED_AUTHOR = ForgeAuthor("ghost", "outsider")
 UNKNOWN_AUTHOR = ForgeAuthor("an unknown account", "outsider")
+_PASSED_TEST = re.compile(
+    r"""^(?:
+    .* [ ]PASSED [ ]+ \[ [ \d]{3} % \]              # pytest
+    | .* [ ] \.\.\. [ ]ok                           # unittest and Cargo
+    | [ ]* (?: ---[ ]PASS: | [\u2713\u2714] ) .*    # Go, Jest and Mocha
+    )\n""",
+    re.MULTILINE | re.VERBOSE,
+)
 _LOG_NOISE = re.compile(
     r"""
     ^\ufeff? \d{4}-\d\d-\d\dT[\d:.]+Z [ ]?   # a line's timestamp
@@ -354,6 +362,7 @@ def _cut_texts(title: str, body: str) -> dict[str, str]:
 
 def _clean_log(log: str) -> str:
     log = _LOG_NOISE.sub("", log)
+    log = _PASSED_TEST.sub("", log)  # thousands of them can follow the failure
     # GitHub Actions marks the failure. Only clean-up steps follow it.
     before, mark, after = log.rpartition("##[error]")
     if mark:
