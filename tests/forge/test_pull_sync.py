@@ -167,6 +167,30 @@ async def test_the_reviewer_gets_replies(polled: PolledShop, shop: BranchShop, h
     assert hosted.head(1) == head
 
 
+async def test_a_revision_can_have_a_reply(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """A review with a request and a question gets both. The answer is posted once, and is in no commit."""
+    await polled.open()
+    assert "A pull request is opened for you" in shop.prompt("t-1")
+    hosted.comment(1, "Use two. And why a file?")
+    await polled.poll()
+    await shop.run(f"echo two > t-1; echo 'feat: use two'; echo; echo 'Reply: It is simple. {SECRET}'")
+    await eventually(lambda: hosted.read("t-1", hosted.head(1)).strip() == "two")
+    await polled.poll()
+    polled.restart()
+    await polled.poll()
+
+    assert "`Reply:`" in shop.prompt("t-1")
+    assert "simple" not in str(hosted.call("GET", "/pulls/1/commits")) + hosted.pull(1)["body"]
+    for script in ("echo 'Reply: It is even.'", "echo three > t-1"):
+        hosted.comment(1, "Why not three?")
+        await polled.poll()
+        await shop.run(script)
+    await polled.poll()
+    replies = polled.own_comments("reply")
+    assert [replies.count(text) for text in ("simple", "even", "Reply:", SECRET[4:])] == [1, 1, 0, 0]
+    assert hosted.pull(1)["title"] == "feat: use two"
+
+
 async def test_a_flaky_job_needs_no_answer(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A failure waits for the other jobs, but not for ever. A green rerun withdraws the agent's question."""
     head = await polled.open()

@@ -36,6 +36,7 @@ CHAT = re.compile(
 )
 """A first line that addresses the user, or begins a Markdown report."""
 MESSAGE_HEADING = re.compile(r"(?im)^(?:[#* ]*commit message[*]*|.{0,200}\bcommit message[*]*:[*]*) *\n")
+REPLY_HEADING = re.compile(r"(?m)^[#* ]*Reply[*]*:[*]*")
 FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
 
 
@@ -54,6 +55,12 @@ class CommitStyle(NamedTuple):
     def has_full_stops(self) -> bool:
         """Whether subjects commonly end with a full stop."""
         return sum(subject.endswith(".") for subject in self.subjects) > len(self.subjects) / 4
+
+
+def split_reply(summary: str) -> tuple[str, str]:
+    """Return a summary without its reply to reviewers, and that reply or ''."""
+    message, *replies = REPLY_HEADING.split(summary)
+    return message.strip(), "".join(replies).strip()
 
 
 def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> str:

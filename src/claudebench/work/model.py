@@ -74,6 +74,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         conversation: the id with which that program's conversation can be resumed.
         summary: what the agent last wrote about its work.
         message: the commit message that the agent has written; '' if it has written none.
+        reply: the agent's answer to the reviewers of its pull request, until it is handed to the server.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.
         instructions_read: the number of the user's newest instruction that the conversation is known to have read.
@@ -97,6 +98,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
     conversation: str = ""
     summary: str = ""
     message: str = ""
+    reply: str = ""
     request: str = ""
     rejections: int = 0
     instructions_read: int = 0

@@ -31,6 +31,15 @@ If the task cannot be done, or needs a decision that is not yours, do not guess:
 SUMMARY = """\
 Your last summary becomes the commit message, so write nothing else in it: a subject line, an empty line, a short body \
 in plain text, and any trailers that this project requires. Describe the whole change, not only your last step."""
+IN_PULL_REQUEST = """\
+A pull request is opened for you, with your summary as its title and description, so say why the change is needed. \
+If the project has a pull request template, do what it asks of a change, but do not copy it."""
+NEW_REMARKS = "Your pull request has new comments from the project's maintainers."
+SUMMARY_WITH_REPLY = """\
+Your last summary has two parts. First write the commit message for the whole change: a subject line, an empty line, a \
+short body in plain text, and any trailers. Leave it out if you have changed no file. Then begin a new line with \
+`Reply:`, and answer the maintainers briefly: their questions, and why you did not do something that they asked for. \
+That part is posted on the pull request. Leave it out if the change says it all."""
 WITH_CHECK = """\
 When you end, your change is put on top of the other work, and `{}` must pass there. Run it yourself first, in the top \
 directory, and do not delete or skip tests to make it pass."""
@@ -100,7 +109,8 @@ def write_prompt(
     if instructions := _list_instructions(task, change, known):
         sections += [frame_instruction(text, code) for text in instructions]
         sections.append(FOLLOW)
-    sections.append(SUMMARY)
+    has_remarks = change.awaits_revision and any(NEW_REMARKS in text for text in instructions)
+    sections.append(SUMMARY_WITH_REPLY if has_remarks else SUMMARY)
     if not is_resumed:
         sections.append(_describe_style(style))
     return "\n\n".join(filter(None, sections))

@@ -15,7 +15,7 @@ from claudebench.work.pull_requests.markdown import to_markdown
 from claudebench.work.pull_sync.ending import close_unwanted, disown, is_cancelled, record_end
 from claudebench.work.pull_sync.failures import asks_only_about_ci, ci_key, describe_failed_jobs, is_same_job
 from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remarks, is_approved, is_for_colleague
-from claudebench.work.pull_sync.status import post_reply, update_status
+from claudebench.work.pull_sync.status import post_reply, post_revision_reply, update_status
 from claudebench.work.pull_sync.tracked import RoundCause
 
 if TYPE_CHECKING:
@@ -93,6 +93,7 @@ class OpenPullPass:
         # The forge's head can lag behind a push. Recording it would hide a revision that then misses the merge.
         await tracked.store(head=self._view.trial.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
         await post_reply(tracked, comments)
+        await post_revision_reply(tracked, await self._read_task(record.task_id), comments)
         if self._causes and await self._is_unchanged():
             await tracked.send_back(self._causes)
         if record.is_ready:

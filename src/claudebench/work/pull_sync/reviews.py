@@ -16,6 +16,7 @@ from claudebench.work.forge.comments import own_key
 from claudebench.work.instructions import without_headings
 from claudebench.work.issues.text import QUOTATION, visible_text, without_quotes
 from claudebench.work.model import fit
+from claudebench.work.prompts import NEW_REMARKS
 from claudebench.work.pull_requests.model import PullRequestFeedback
 
 if TYPE_CHECKING:
@@ -39,9 +40,7 @@ COURTESY = re.compile(
 ADDRESS = re.compile(r"(?:cc:? )?@\w", re.IGNORECASE)  # as in `@ada, what do you think?`
 MENTION = re.compile(r"@([-.\w]*\w)")
 BOT_COMMAND = re.compile(r"/[-a-z]+(?: \S+)?", re.IGNORECASE)  # such as `/retest`
-INTRODUCTION = """\
-Your pull request has new comments from the project's maintainers. Make the changes that they ask for. If they ask for \
-none, change no file: your summary is then posted as your reply."""
+INTRODUCTION = f"{NEW_REMARKS} Make the changes that they ask for. If they ask for none, change no file."
 APPROVED = "The pull request is approved, and any change needs a new approval."
 NO_REASON = "I request changes. (The review gives no reason. If no other comment does, ask for one in your reply.)"
 

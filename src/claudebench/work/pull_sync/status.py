@@ -34,6 +34,16 @@ async def post_reply(tracked: TrackedPull, comments: Sequence[ForgeComment]) -> 
         await write_comment(tracked.forge, tracked.thread, key, text)
 
 
+async def post_revision_reply(tracked: TrackedPull, task: Mapping[str, Any], comments: Sequence[ForgeComment]) -> None:
+    """Post what the agent has answered along with its latest revision, unless that is posted already."""
+    match task.get("result"):
+        case {"reply": str(reply), "commit": str(commit)} if commit.isalnum():
+            key = f"reply/{commit[:12]}"
+            if not find_own(comments, key):
+                text = f"**The agent has revised this.** It replied:\n\n{to_markdown(tracked.mask(reply))}"
+                await write_comment(tracked.forge, tracked.thread, key, text)
+
+
 async def update_status(
     tracked: TrackedPull, task: Mapping[str, Any], comments: Sequence[ForgeComment], notes: Sequence[str]
 ) -> None:

@@ -12,7 +12,7 @@ import msgspec
 from claudebench.agent_choice import is_same_agent, split_agent
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
-from claudebench.work.commit_message import find_message, without_task_trailer
+from claudebench.work.commit_message import find_message, split_reply, without_task_trailer
 from claudebench.work.git import OWN_IDENTITY
 from claudebench.work.instructions import last_number
 from claudebench.work.merge_queue.changes import describe_change
@@ -21,7 +21,8 @@ from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, R
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
-from claudebench.work.prompts import describe_check, write_prompt
+from claudebench.work.prompts import IN_PULL_REQUEST, describe_check, write_prompt
+from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.changed_files import reporting_changed_files
 from claudebench.worker.job import AskUser, FailTask, Paused
 
@@ -66,6 +67,11 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     if parts or has_outdated_parts:
         await attempt.save_parts(parts)
 
+    if is_pull_series(attempt.change.series) and attempt.change.awaits_revision:
+        summary, reply = split_reply(summary)
+        worktree.state.reply = reply or worktree.state.reply  # a repair does not repeat it
+        if reply and not summary:  # the change keeps its message
+            summary = worktree.state.message
     is_log = not ending.report.get("summary") and not ending.answer
     message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
@@ -170,7 +176,7 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
     previous_agent = state.agent
     previous_conversation = state.conversation
     conversation = state.conversation if is_same_agent(previous_agent, program.name) else ""
-    rule = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
+    rule = _describe_next_steps(attempt)
     style = await attempt.queue.commit_style()
     if not conversation:
         state.instructions_read = 0
@@ -227,6 +233,12 @@ async def _run_program(attempt: CodingAttempt, worktree: Worktree, program: Prog
         worktree.save_state()
     failed_to_resume = conversation and ending.code != 0 and not state.conversation
     return None if failed_to_resume else ending
+
+
+def _describe_next_steps(attempt: CodingAttempt) -> str:
+    """Return the prompt's rule about what happens to the finished work."""
+    check = describe_check(attempt.queue.project.check, attempt.queue.checks.usual_s)
+    return f"{check}\n{IN_PULL_REQUEST}" if is_pull_series(attempt.change.series) else check
 
 
 def _save_conversation(worktree: Worktree, conversation: str) -> None:

@@ -46,6 +46,7 @@ class CodingAttempt:
     hooks: CommitHooks
     slots: AgentSlots
     reporter: TaskReporter
+    reply: str = ""  # to the reviewers of a pull request, once the revision has landed
 
     @property
     def request(self) -> str:

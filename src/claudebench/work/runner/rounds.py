@@ -373,8 +373,10 @@ class TaskRounds:
             case "withdrawn":
                 raise TaskInterrupted("the task was cancelled or has another worker")
             case "unchanged":
+                explanation = self._state.reply or self._state.summary
+                self._state.reply = ""
                 self._enter(RoundPhase.WRITE)
-                raise AskUser(self._state.summary or "The agent changed nothing, and wrote nothing.", "no change")
+                raise AskUser(explanation or "The agent changed nothing, and wrote nothing.", "no change")
             case "conflict":  # the markers are written in the repair turn, against the tip of that time
                 await self._record_return(ChangeState.CONFLICT, list_names(verdict.conflicts), verdict, snapshot)
                 self._attempt.reporter.report(self._job, "conflict", f"in {list_names(verdict.conflicts)}")

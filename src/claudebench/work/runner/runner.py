@@ -98,6 +98,7 @@ class MergeQueueRunner:
             "branch": branch_of(change.series) if is_pull_series(change.series) else LANDED,
             "files": [file.path for file in details.files],
             "check": details.check.state,
+            **({"reply": job.mask(attempt.reply)} if attempt.reply else {}),
         }
 
     async def is_revision(self, job: Job) -> bool:
@@ -171,7 +172,8 @@ class MergeQueueRunner:
         if change.is_done and job.task.get("isSplit"):  # its landing was reported before its parts ran
             self._reporter.report(job, "completed", PARTS_COMPLETED)
         elif attempt.change.is_done:
-            self._reporter.report(job, "landed", _describe_landing(job, attempt.change.details or CodeChange()))
+            event = "pushed" if is_pull_series(attempt.change.series) else "landed"
+            self._reporter.report(job, event, _describe_landing(job, attempt.change.details or CodeChange()))
         return attempt
 
     async def _read_change(self, job: Job) -> ChangeRecord:
@@ -223,6 +225,9 @@ class MergeQueueRunner:
         if change.is_done and state.revision != change.landed_revision:
             leftovers = ["another change for this task"]
         else:
+            attempt.reply = state.reply
+            state.reply = ""  # a worktree that is kept serves the next revision too
+            worktree.save_state()
             leftovers = await worktree.list_late_edits() or await worktree.remove()
         if leftovers:
             text = f"{worktree.path} is kept, because it has {list_names(leftovers)}"
