@@ -35,7 +35,8 @@ QUEUE_COLUMNS = {
     "Queued": {"queued"},
     "Checking": {"checking"},
     "In repair": {"in_repair"},
-    "Landed": {"landed", "approved", "merge_requested", "merge_failed", "pull_request"},
+    "Landed": {"landed", "approved", "merge_requested", "merge_failed"},
+    "Pull requests": {"pull_request"},
 }
 """The stages that each column of the merge queue shows."""
 CHANGES_SHOWN = 4  # in a column
@@ -112,7 +113,9 @@ def queue_columns(all_groups: Sequence[ChangeGroup]) -> list[QueueColumn]:
         groups = [group for group in all_groups if group.stage in stages]
         changes = [(group.workspace, change) for group in groups for change in group.oldest]
         columns.append(QueueColumn(title, sum(group.count for group in groups), changes[:CHANGES_SHOWN]))
-    return columns if any(column.total for column in columns) else []
+    *shown, landed, in_pull_requests = columns
+    shown += [column for column in (landed, in_pull_requests) if column.total] or [landed]
+    return shown if any(column.total for column in shown) else []
 
 
 def _find_usage(rows: Sequence[UsageRow], day: str) -> UsageRow:
