@@ -75,6 +75,7 @@ async def test_a_first_run_on_a_feature_branch(terminal: ForgeTerminal, hosted: 
     assert "1 pull request is open and 1 pull request is not opened yet" in run.err
     assert "t-3   waits           until t-1 is merged" in run.out
     assert "not looked after" in run.out
+    assert "t-1   pushed" in run.out
     assert "for review" not in run.err
 
     listed = (await terminal.type("review")).out
@@ -84,7 +85,7 @@ async def test_a_first_run_on_a_feature_branch(terminal: ForgeTerminal, hosted: 
     assert "review merge" not in listed
     assert "+done" in (await terminal.type("review", "t-1")).out
     assert "merged through its pull request" in (await terminal.type("review", "merge", "t-1", "--yes")).err
-    assert "type: claudebench work --pull-requests" in (await terminal.work()).out
+    assert f"type: claudebench work --pull-requests --issues {LABEL}" in (await terminal.work()).out
     assert (await terminal.type("review", "allow", "t-4", "--yes")).code != 0
     assert "Add a miner" in (await terminal.type("review", "allow", "t-4", answer=b"y\n")).out
 
@@ -102,7 +103,8 @@ async def test_review_decides_about_pull_requests(terminal: ForgeTerminal, hoste
     hosted.open_issue("Accept durations")
     await terminal.work(*BOTH)
 
-    await terminal.type("review", "reject", "t-1", "Once more")
+    await terminal.type("review", "reject", "t-1", "Once more. Be brief.")
+    assert "it was sent back: Once more\n" in (await terminal.type("review")).out
     await terminal.work("--pull-requests")
     assert hosted.read("t-1", hosted.head(2)).split() == ["done", "done"]
 
@@ -170,6 +172,10 @@ async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: Hosted
     assert "cannot push to origin" in await refusal(*BOTH)
     terminal.token = hosted.gitea.tokens[STRANGER]
     assert "no write access" in await refusal(*BOTH)
+    for writable, readable in (("issue", "repository"), ("repository", "issue")):
+        scopes = [f"write:{writable}", f"read:{readable}", "read:organization", "read:user"]
+        terminal.token = hosted.gitea.create_token(WRITER, scopes)
+        assert f"write:{readable}" in await refusal(*BOTH)
     terminal.token = ""
     assert "no token" in await refusal(*BOTH)
     assert not (tmp_path / "checked").exists()

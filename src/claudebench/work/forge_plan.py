@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -14,16 +16,20 @@ from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, load, projects_file
 from claudebench.timeouts import Timeouts
 from claudebench.work.forge.discovery import open_forge
-from claudebench.work.forge.model import ForgeError
+from claudebench.work.forge.model import ForgeError, ForgeThread
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.refs import NETWORK_S, NO_PROMPTS, LandingRefs, MergeQueuePaused
 from claudebench.work.project.choice import RemoteTarget
 from claudebench.work.pull_requests.branches import find_remote
 
 if TYPE_CHECKING:
-    from claudebench.work.forge.model import ForgeRepository
+    from collections.abc import Iterator
+
+    from claudebench.work.forge.model import Forge, ForgeRepository
     from claudebench.work.git import Git
     from claudebench.work.worktrees.checkout import Checkout
+
+UNUSED_NUMBER = 2**31 - 1  # no issue or pull request has it
 
 
 class ForgeOptions(NamedTuple):
@@ -68,6 +74,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
             repository_id = await forge.check_access()
             if options.label:
                 await forge.list_issues(options.label)
+            await _require_write_permissions(forge, options)
             target = None
             if options.opens_pull_requests:
                 target = await _prepare_target(checkout, remote, saved)
@@ -84,6 +91,24 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
         user_token=user_token,
         poll_s=timeouts.forge_poll_s,
     )
+
+
+async def _require_write_permissions(forge: Forge, options: ForgeOptions) -> None:
+    """Raise `ForgeError` for a token that can only read. These writes go to nothing that exists."""
+    with _raise_only_if_forbidden():
+        await forge.create_comment(ForgeThread("issue", UNUSED_NUMBER), "test")
+    if options.opens_pull_requests:
+        with _raise_only_if_forbidden():
+            await forge.edit_pull_request(UNUSED_NUMBER, title="test", body="test")
+
+
+@contextmanager
+def _raise_only_if_forbidden() -> Iterator[None]:
+    try:
+        yield
+    except ForgeError as error:
+        if error.status == HTTPStatus.FORBIDDEN:
+            raise
 
 
 async def _prepare_target(checkout: Checkout, remote: str, saved: Project | None) -> RemoteTarget:

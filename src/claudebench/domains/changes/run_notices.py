@@ -60,7 +60,10 @@ class RunNotices:
 
     async def add(self, origin: Origin, request: ChangeEndRunRequest, member: str) -> Change[ChangeEndRunResult]:
         """Store a notice, unless an earlier one covers the run."""
-        text = f"The run in {without_hash(origin.workspace)} has ended: {request.summary.describe()}"
+        place = without_hash(origin.workspace)
+        # A worker usually stays to look after its pull requests.
+        headline = f"Agents in {place} are idle" if request.summary.pull_requests else f"The run in {place} has ended"
+        text = f"{headline}: {request.summary.describe()}"
         payload = msgspec.json.encode(RunEnded(request.summary))
         position, is_new = await self.connection.change(END_RUN, origin, request.idle_ms, text, payload)
         if is_new and self.has_desktop and not member:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import re
+import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import count_noun
+from claudebench.work.issues.records import find_issues
 from claudebench.work.pull_requests.model import PullRequestState
 
 if TYPE_CHECKING:
@@ -85,4 +87,14 @@ async def describe_unattended(call: ServerCall, records: Sequence[PullRequestRec
     if not count:
         return ""
     subject = f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'}"
-    return f"{subject} not looked after, so CI, reviews and merges go unnoticed; type: {PULL_REQUESTS_COMMAND}"
+    command = await _suggest_command(call, [record.task_id for record in active.values()])
+    return f"{subject} not looked after, so CI, reviews and merges go unnoticed; type: {command}"
+
+
+async def _suggest_command(call: ServerCall, task_ids: Sequence[str]) -> str:
+    """Return the command for these tasks' pull requests. Without their label, it would miss new issues."""
+    issues = await find_issues(call, task_ids)
+    labels = {label for issue in issues.values() for label in issue.labels if label.isprintable()}
+    if len(labels) != 1:
+        return PULL_REQUESTS_COMMAND
+    return f"{PULL_REQUESTS_COMMAND} --issues {shlex.quote(labels.pop())}"

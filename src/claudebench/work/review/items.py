@@ -350,7 +350,8 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield "it belongs to no task"
     is_sent_back = record.state is ChangeState.REJECTED and record.reason != "taken over"
     if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
-        yield f"it was sent back: {record.reason or ONLY_LINE_COMMENTS}"
+        cause = record.reason.partition(". ")[0]  # the rest instructs the agent
+        yield f"it was sent back: {cause or ONLY_LINE_COMMENTS}"
     elif is_sent_back:
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
