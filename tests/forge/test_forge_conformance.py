@@ -250,10 +250,7 @@ async def test_each_problem_has_its_sentence(gitea: GiteaServer, forge: Forge) -
 
 
 async def test_a_repositorys_former_name_works(hosted: HostedRepository, forge: Forge) -> None:
-    """A rename does not make issues look deleted, and the next start follows it."""
+    """A client follows a rename by itself."""
     hosted.open_issue("Do it")
     hosted.call("PATCH", "", {"name": f"{forge.repository.name}-new"})
-    with pytest.raises(ForgeError, match="renamed"):
-        await forge.get_issue(1)
-    await forge.check_access()
     assert await forge.get_issue(1)
