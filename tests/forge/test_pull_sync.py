@@ -476,6 +476,26 @@ async def test_agreeing_ends_the_question(polled: PolledShop, shop: BranchShop, 
     assert "Nothing to do then" in polled.own_comments("reply")
 
 
+async def test_an_emptied_pull_request_says_so(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """While a revision has undone all the work, the status comment and the worker ask for a decision."""
+    await polled.open()
+    hosted.comment(1, "Remove that file")
+    await polled.poll()
+    assert await shop.run("rm t-1") == ["completed"]
+    hosted.head(1)
+
+    [line] = await polled.poll()
+
+    assert "no longer changes anything" in line
+    assert "no longer changes anything" in polled.own_comments()
+    hosted.comment(1, "Write another")
+    await polled.poll()
+    await shop.run("echo two > another")
+    hosted.head(1)
+    await polled.poll()
+    assert "no longer changes anything" not in polled.own_comments()
+
+
 async def test_a_discarded_revision_stays_away(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A revision that a reviewer has taken off the branch is not mistaken for one that missed the merge."""
     first = await polled.open()

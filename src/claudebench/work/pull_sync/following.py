@@ -34,6 +34,7 @@ OPTIONAL_REMARKS = (
     "Remarks in an approval do not start the agent, because a push can dismiss the approval. "
     "To have them addressed, ask for that in a comment."
 )
+EMPTIED = "the pull request no longer changes anything; close it, or ask for other work in a comment"
 FOR_COLLEAGUE = "A comment that begins with a colleague's `@name` does not reach the agent."
 
 
@@ -89,6 +90,8 @@ class OpenPullPass:
             await self._collect_remarks(remarks, has_approval=has_approval)
             if any(is_for_colleague(comment, pull.opened_by) for comment in comments):
                 self._notes.append(FOR_COLLEAGUE)
+            if record.is_ready and not self._causes and await self._is_emptied():
+                self._obstacle = EMPTIED
 
         # The forge's head can lag behind a push. Recording it would hide a revision that then misses the merge.
         await tracked.store(head=self._view.trial.head, ci=ci.state, is_approved=has_approval, reason=self._obstacle)
@@ -179,6 +182,11 @@ class OpenPullPass:
             listing = await self._tracked.queue.git.run("ls-tree", "-r", "-z", "--name-only", "--full-tree", commit)
             files.update(listing.split("\0"))
         return [comment if comment.path in files else replace(comment, path=UNKNOWN_PATH) for comment in comments]
+
+    async def _is_emptied(self) -> bool:
+        trial = self._view.trial
+        tree_of = self._tracked.queue.replayer.tree_of
+        return bool(trial.commits) and await tree_of(trial.head) == await tree_of(trial.fork)
 
     async def _is_unchanged(self) -> bool:
         # The pull request's own squash moves the target too, and can look like a conflict.
