@@ -57,7 +57,7 @@ def print_changes(items: list[ReviewItem], *, with_passed_output: bool) -> None:
 
 def print_change(item: ReviewItem, comparison: RevisionDiff | None) -> None:
     """Print a change with a comparison of two revisions, or else with its whole diff."""
-    diff = _describe_comparison(comparison) if comparison else _describe_diff(item)
+    diff = _describe_comparison(item, comparison) if comparison else _describe_diff(item)
     page_lines([*_describe_change(item, with_passed_output=False), *diff])
 
 
@@ -195,9 +195,11 @@ def _classify_diff(diff: str) -> Iterator[Line]:
             yield KINDS_BY_SIGN.get(line[:1], "same"), line
 
 
-def _describe_comparison(comparison: RevisionDiff) -> Iterator[Line]:
+def _describe_comparison(item: ReviewItem, comparison: RevisionDiff) -> Iterator[Line]:
     subject = "This is what" if comparison.files else "Nothing"
-    yield "warning", f"\n{subject} has changed since you rejected revision {comparison.old_revision}."
+    revision = f"revision {comparison.old_revision}"
+    event = f"{revision} was sent back" if item.is_for_pull_request else f"you rejected {revision}"
+    yield "warning", f"\n{subject} has changed since {event}."
     for file in comparison.files:  # a pager may omit unknown lines within a diff
         for note in file.notes:
             yield "warning", output.format_cell(f"! {file.path}: {note}")

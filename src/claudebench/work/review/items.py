@@ -60,6 +60,7 @@ GROUPS = {
     "unpushed": GroupTitle("merged, not pushed", "merged, not pushed"),
     "kept": GroupTitle("kept worktree", "kept worktrees"),
     "rejected": GroupTitle("rejected", "rejected"),
+    "sent back": GroupTitle("sent back", "sent back"),
     "evicted": GroupTitle("evicted", "evicted"),
     "open": GroupTitle("not finished", "not finished"),
     "session": GroupTitle("from a session", "from sessions"),
@@ -158,6 +159,11 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         return is_pull_series(self.series)
 
     @property
+    def awaits_revision(self) -> bool:
+        """Whether it is listed as rejected, or as a pull request that CI, a review or a conflict has sent back."""
+        return self.group in {"rejected", "sent back"}
+
+    @property
     def awaits_merge(self) -> bool:
         """Whether the change is finished and waits for a merge, here or on the forge."""
         return self.is_mergeable or self.group == "pull request"
@@ -215,7 +221,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
     def commands(self) -> list[str]:
         """The commands that the user can run next for this task, without the leading `claudebench`."""
         commands = COMMANDS.get(self.group, [])
-        if self.group == "rejected" and self.status not in UNFINISHED:  # no agent will revise it
+        if self.awaits_revision and self.status not in UNFINISHED:  # no agent will revise it
             commands = [DROP, RETRY]
         return [command.format(id=self.id) for command in commands if self.status or command == DROP]
 
@@ -338,7 +344,7 @@ def _group_change(item: ReviewItem, record: ChangeRecord) -> str:
         return "merged anyway" if record.merged_revision else ""
     is_unfinished = item.status in UNFINISHED
     if record.awaits_revision and (is_unfinished or record.is_in_series):
-        return "rejected"
+        return "sent back" if item.is_for_pull_request else "rejected"
     if is_unfinished:  # the user may have retried a change that was set aside
         return "evicted" if record.state is ChangeState.EVICTED else ""
     return {ChangeState.PROBABLY_MERGED: "probably merged", ChangeState.SET_ASIDE: "set aside"}.get(record.state, "")
@@ -356,7 +362,7 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
         yield f"your reason: {record.reason}" if record.reason else "you commented on its lines"
     elif record.state in {ChangeState.EVICTED, ChangeState.PROBABLY_MERGED, ChangeState.SET_ASIDE} and record.reason:
         yield f"it {record.reason}"
-    if item.group == "rejected":
+    if item.awaits_revision:
         progress = {"in_progress": "it is being revised", "pending": "it waits for an agent to revise it"}
         yield progress.get(item.status, "its task has ended, so no agent revises it")
     if item.group == "merged anyway":

@@ -151,7 +151,7 @@ def requested_revision(page: PageRequest, parameter: str) -> int:
 def _display_order(entry: ReviewEntry) -> tuple[bool, int, tuple[str, int]]:
     group_index, _ = entry.item.order
     # A change that the user has just sent back stays in sight.
-    return entry.item.group not in {"landed", "pull request", "rejected"}, group_index, entry.position
+    return entry.item.group not in {"landed", "pull request", "rejected", "sent back"}, group_index, entry.position
 
 
 async def _list_records(page: PageRequest, workspace: str) -> tuple[list[ChangeRecord], bool]:
