@@ -138,6 +138,15 @@ class ForgeUser:
         result = await run_command(clone, *words, *self._address, environment=self._variables)
         assert result.code == 0, result
 
+    async def join_as_member(self, name: str) -> None:
+        """Let later workers and commands act for a new member of the server, instead of its owner."""
+        added = await self.call("member.add", name=name, role="member")
+        self._variables["CLAUDEBENCH_DATA_DIR"] = str(self.home / "member-data")
+        (self.home / ".claude").mkdir()
+        words = ("join", self.server.url, "--no-check")
+        result = await run_command(self.home, *words, given=added["token"].encode(), environment=self._variables)
+        assert result.code == 0, result
+
     async def wait_for(self, condition: Callable[[], Any]) -> Any:
         """Return a condition's result once it is true. Unlike `eventually`, fail as soon as a worker has ended."""
         deadline_s = monotonic() + WAIT_S

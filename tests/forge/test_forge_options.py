@@ -103,8 +103,12 @@ async def test_review_decides_about_pull_requests(terminal: ForgeTerminal, hoste
     hosted.open_issue("Accept durations")
     await terminal.work(*BOTH)
 
+    assert "claudebench task list --label issue" in (await terminal.type("task", "why", "#1")).err
+    assert "t-1" in (await terminal.type("task", "list", "--label", "issue")).out
     await terminal.type("review", "reject", "t-1", "Once more. Be brief.")
-    assert "it was sent back: Once more\n" in (await terminal.type("review")).out
+    listing = (await terminal.type("review")).out
+    assert "it was sent back: Once more\n" in listing
+    assert "rejected" not in listing
     await terminal.work("--pull-requests")
     assert hosted.read("t-1", hosted.head(2)).split() == ["done", "done"]
 

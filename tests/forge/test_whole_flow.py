@@ -43,6 +43,26 @@ async def test_ten_issues_reach_main(forge_user: ForgeUser) -> None:
     assert not files_with(forge_user.token, forge_user.home)
 
 
+async def test_a_member_takes_an_issue_to_its_merge(forge_user: ForgeUser) -> None:
+    """On a team server, a member's rights are enough for the import, a review and the merge."""
+    hosted = forge_user.hosted
+    issue = hosted.open_issue("Write prose", "WRITE prose draft")
+    await forge_user.join_as_member("alice")
+    forge_user.work("--issues", LABEL, "--pull-requests")
+
+    task_id = await forge_user.task_of(issue)
+    pull = await forge_user.pull_of(task_id)
+    hosted.review(pull.number, "REQUEST_CHANGES", "WRITE prose revised")
+    await forge_user.wait_for_line(pull, "prose", "revised")
+    hosted.merge(pull.number)
+    await forge_user.pull_of(task_id, "merged")
+
+    assert hosted.read("prose").split() == ["draft", "revised"]
+    assert (await forge_user.call("task.get", id=task_id))["assignedTo"].startswith("alice/")
+    assert "forge problem" not in forge_user.output
+    assert "#1 Write prose" in forge_user.output
+
+
 async def test_issues_without_pull_requests(forge_user: ForgeUser) -> None:
     """With `--issues` alone, work lands in the clone and nothing is pushed. Removing the label cancels a task."""
     hosted = forge_user.hosted

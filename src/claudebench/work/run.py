@@ -16,6 +16,7 @@ from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
 from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
 from claudebench.work.git import GitError
+from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.plan import TargetFails
 from claudebench.work.merge_queue.queue import MergeQueue
@@ -119,8 +120,11 @@ class WorkerReporter(StatusReporter, Protocol):
     def show(self) -> AbstractContextManager[object]:
         """Show the running tasks during the block."""
 
-    def start(self, job: Job, *, is_revision: bool = False) -> None:
-        """Report the start of an attempt. `is_revision` means that it revises a rejected change."""
+    def start(self, job: Job, *, is_revision: bool = False, issue: str = "") -> None:
+        """Report the start of an attempt.
+
+        `is_revision` means that it revises a rejected change. `issue` names the task's issue, such as `#31`.
+        """
 
     def set_line(self, job: Job, line: str) -> None:
         """Show a task's latest line of output."""
@@ -446,7 +450,7 @@ def _describe_start(check: CheckResult, branch: str, directory: str, agent_names
 async def _run_and_report(
     client: AsyncClient, run_task: TaskExecutor, reporter: WorkerReporter, job: Job, *, is_revision: bool = False
 ) -> dict[str, Any]:
-    reporter.start(job, is_revision=is_revision)
+    reporter.start(job, is_revision=is_revision, issue=await _name_issue(client, job))
     try:
         await _withhold_tokens_for(client, job, reporter)
         result = await run_task(job)
@@ -467,6 +471,17 @@ async def _run_and_report(
     outcome = "" if "commit" in result else "completed"  # a change with a commit was already reported as landed
     reporter.end(job, outcome, result.get("summary", ""))
     return result
+
+
+async def _name_issue(client: AsyncClient, job: Job) -> str:
+    """Return the issue from which a task was imported, such as `#31`, or ''."""
+    if ISSUE_LABEL not in job.task.get("labels", ()):
+        return ""
+    try:
+        issue = await find_issue(partial(client.call, timeout_s=HEARTBEAT_TIMEOUT_S), job.id)
+    except ClaudeBenchError:
+        return ""
+    return issue.reference if issue else ""
 
 
 async def _withhold_tokens_for(client: AsyncClient, job: Job, reporter: WorkerReporter) -> None:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 Schema = dict[str, Any]
 PAGE_SIZE = 1000
 ALL_WORKSPACES = ", without --workspace of the 50 workspaces that changed last"
+TASK_ID_START = "^t-"  # of the pattern in a field's schema
+HOW_TO_FIND_ISSUE_TASK = "To find an issue's task, type: claudebench task list --label issue"
 METAVARS = {"integer": "N", "number": "N", "array": "A,B", "object": OBJECT_METAVAR, "": "JSON|TEXT"}
 # The JSON Schema keywords for a lower and an upper bound, and the unit that the help shows.
 BOUND_KEYWORDS = (("minimum", "maximum", ""), ("minLength", "maxLength", " characters"), ("minItems", "maxItems", ""))
@@ -186,6 +188,8 @@ class RequestField:
             return self._parse_duration(value)
         if self.joins_words:
             return " ".join(value)
+        if self.schema.get("pattern", "").startswith(TASK_ID_START) and re.fullmatch(r"#[0-9]+", value):
+            raise click.UsageError(f"{value} is not a task's id. {HOW_TO_FIND_ISSUE_TASK}")
         if "$ref" in self.schema.get("items", ()):  # an array of objects: one for each use of the option
             return [parse_value(text) for text in value]
         if self.json_type == "array":

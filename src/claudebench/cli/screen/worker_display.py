@@ -56,10 +56,11 @@ class WorkerDisplay:
         console = Console(markup=False, highlight=False, emoji=False)
         return Live(self._screen, console=console, refresh_per_second=REFRESHES_PER_S, transient=True)
 
-    def start(self, job: Job, *, is_revision: bool = False) -> None:
+    def start(self, job: Job, *, is_revision: bool = False, issue: str = "") -> None:
         self._member = member_of(job.task.get("assignedTo", ""))
         self._screen.rows[job] = RunningTaskRow(job)
-        self.report(job, "started", f"revision: {job.text}" if is_revision else job.text)
+        title = f"{issue} {job.text}" if issue else job.text
+        self.report(job, "started", f"revision: {title}" if is_revision else title)
 
     def set_line(self, job: Job, line: str) -> None:
         """Show a line of output, unless the attempt has ended."""
