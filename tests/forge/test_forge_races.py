@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import TYPE_CHECKING
 
 import pytest
@@ -61,3 +62,17 @@ async def test_a_revision_survives_a_comment_and_a_merge(forge_user: ForgeUser) 
 
     await forge_user.wait_for(lambda: len(hosted.pulls()) == 2)
     await forge_user.wait_for_line(await forge_user.pull_of("t-1"), "first", "best")
+
+
+async def test_the_queue_resumes_with_the_forge(forge_user: ForgeUser) -> None:
+    """After an outage, a paused merge queue does not wait for the end of its backoff."""
+    backoff = {f"claudebench.work.runner.runner.REPAIR_CHECK_{bound}_S": 3600 for bound in ("FIRST", "MAX")}
+    await forge_user.call("task.create", text="First", description="WRITE first draft")
+    forge_user.work("--pull-requests", PYTEST_CONSTANTS=json.dumps(backoff))
+    await forge_user.pull_of("t-1")
+
+    with forge_user.hosted.gitea.down():
+        await forge_user.call("task.create", text="Second", description="WRITE second draft")
+        await forge_user.wait_for(lambda: "paused" in forge_user.output and "nothing is lost" in forge_user.output)
+
+    await forge_user.pull_of("t-2")

@@ -47,7 +47,10 @@ class ForgeDuty:
 
 
 class ForgePoller:
-    """Runs a pass every `poll_s` seconds, and at once when a task has finished or has a question."""
+    """Runs a pass every `poll_s` seconds, and at once when a task has finished or has a question.
+
+    `on_recovery` is called when a pass succeeds after a failed one.
+    """
 
     def __init__(
         self,
@@ -58,6 +61,7 @@ class ForgePoller:
         poll_s: float,
         announce: Callable[[str, str], None],
     ) -> None:
+        self.on_recovery: Callable[[], None] = lambda: None
         self._client = client
         self._repository = repository
         self._duties = duties
@@ -177,6 +181,7 @@ class ForgePoller:
             self._failing_since_s = monotonic()
         elif self._problems and not problems:
             self._announce("forge recovered", f"{self._repository.full_name} is available again")
+            self.on_recovery()
         self._problems = problems
 
 

@@ -359,6 +359,7 @@ async def _start_merge_queue(
                 await runner.hooks.announce_start(worktrees.check_path)
                 if forge:
                     loop.is_source_busy = forge.catch_up
+                    forge.poller.on_recovery = runner.retry_now
                     run_end.keeps_polling = not plan.until_empty
                 if not runner.queues.mode:
                     await _report_unattended(client, reporter)

@@ -58,6 +58,7 @@ class MergeQueueRunner:
         self._worktrees = worktrees
         self._reporter = reporter
         self._failed_repairs = 0  # checks of a paused merge queue since a task last succeeded; sets the backoff
+        self._is_retry_due = False
 
     async def run(self, job: Job) -> dict[str, Any]:
         """Work on a task until its change has landed, and return the task's result.
@@ -116,6 +117,11 @@ class MergeQueueRunner:
             output = error.check.output if error.check else ""
         self.programs.pool.pause_queue(self.queue.screener.mask(quote_output(reason, output)), self.wait_for_repair)
 
+    def retry_now(self) -> None:
+        """Check a paused merge queue at once, and restart the backoff, because its problem may have ended."""
+        self._failed_repairs = 0
+        self._is_retry_due = True
+
     async def wait_for_repair(self) -> None:
         """Return when the merge queue works again."""
         tips = await self._read_tips()
@@ -124,16 +130,17 @@ class MergeQueueRunner:
             self._failed_repairs += 1
             delay_s = doubled_s(REPAIR_CHECK_FIRST_S, REPAIR_CHECK_MAX_S, self._failed_repairs)
             tips = await self._wait_for_new_commit(tips, timeout_s=delay_s)
+            self._is_retry_due = False
             with suppress(MergeQueuePaused, GitError):
                 await self.queues.verify()
                 return
 
     async def _wait_for_new_commit(self, old_tips: str, timeout_s: float) -> str:
-        """Poll until the target or the landing branch moves, or the time is up. Return their current tips."""
+        """Poll until the target or the landing branch moves, or a retry is due. Return their current tips."""
         deadline_s = monotonic() + timeout_s
         while True:
             tips = await self._read_tips()
-            if tips != old_tips or monotonic() >= deadline_s:
+            if tips != old_tips or self._is_retry_due or monotonic() >= deadline_s:
                 return tips
             await asyncio.sleep(REF_POLL_S)
 
