@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, cast
 from urllib.parse import urlsplit
 
 from click.exceptions import Exit
+from msgspec import msgpack
 from msgspec.structs import asdict
 from rich.console import Console
 from rich.table import Table
@@ -422,8 +423,10 @@ async def run_redis_benchmark(tool: str, path: Path, calls: int) -> Measurements
         BenchFailed: the tool failed, or the store returned errors.
     """
     *command, task = task_create_command("bench")
+    # The tool cuts its input at a NUL byte. A large struct's header has one, but a small dictionary's does not.
+    packed_task = msgpack.encode(msgpack.decode(cast("bytes", task)))
     options = ("-s", str(path), "-c", "64", "-n", str(calls), "--csv", "-e", "-x")  # -x: the task is sent to stdin
-    output = await _run_process(tool, *options, *map(str, command), stdin=cast("bytes", task))
+    output = await _run_process(tool, *options, *map(str, command), stdin=packed_task)
     header, *rows = [line for line in csv.reader(output.splitlines()) if len(line) > 1]
     if header[:1] != ["test"] or len(rows) != 1:
         raise BenchFailed(f"{tool} printed unexpected output: {output[:500]}")
