@@ -44,7 +44,7 @@ local function return_evicted(t)
   if is_new_round then emit_pull_request(p, 'returned') end
 end
 
--- Forgets the head of a change's pull request after a landing. Whoever has read the old head is refused.
+-- Forgets the head of a change's pull request after a landing. A write based on the old head then fails.
 local function outdate_head(c)
   local p = c.n and is_pull_series(c.series) and load_pull_request(c.series)
   if not p or p.state ~= 'open' then return end
