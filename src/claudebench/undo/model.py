@@ -133,6 +133,27 @@ class ForgottenFiles(msgspec.Struct):
     versions: int
 
 
+class LeftOutFolder(msgspec.Struct, rename="camel", frozen=True):
+    """A folder that is too large to save. If git does not ignore it, it may hold source files."""
+
+    path: Annotated[str, Meta(description="Relative to the checkout, with a `/` at the end")]
+    reason: Annotated[str, Meta(description="Such as `ignored by git, over 100 MB`")]
+    is_ignored: bool
+
+
+ProtectionState = Literal["protected", "scanning", "slow", "full", "disk_full"]
+
+
+class CheckoutProtection(msgspec.Struct, rename="camel", frozen=True, kw_only=True):
+    """Whether a checkout's source files are saved. `reason` and `remedy` are '' unless the user needs to act."""
+
+    checkout: str
+    state: ProtectionState
+    reason: str = ""
+    remedy: str = ""
+    left_out: Annotated[list[LeftOutFolder], Meta(description="At most 20 folders")] = []
+
+
 class UndoStatus(msgspec.Struct, rename="camel", kw_only=True):
     """The state of the snapshots on the server's machine. Each entry of `problems` includes a remedy."""
 

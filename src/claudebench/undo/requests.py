@@ -20,6 +20,7 @@ import msgspec
 from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
+from claudebench.undo.coverage import list_protection
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
 from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlanner
@@ -354,6 +355,10 @@ class UndoRequests:
         if not self._journal.save_again(os.fsencode(name)):
             forgotten = ", ".join(sorted(path.decode(errors="replace") for path in self._journal.forgotten))
             raise NotFound(f"{name} was not forgotten; the forgotten paths are: {forgotten[:1000] or 'none'}")
+
+    def list_protection(self) -> list[model.CheckoutProtection]:
+        """Return the state of each known checkout that still exists. It scans nothing."""
+        return list_protection(self._journal, self._scanner)
 
     def find_problems(self) -> list[str]:
         """Return a message, including a remedy, for each problem that makes snapshots incomplete."""
