@@ -25,6 +25,7 @@ from claudebench.core.patterns import state
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
+from claudebench.core.protection import ProtectionGaps
 from claudebench.core.record import log_reader, recovery, store_identity
 from claudebench.core.resilience import centralized, circuit_store, hybrid, store_decision
 from claudebench.core.resilience.circuit_store import CircuitStore
@@ -192,6 +193,7 @@ def _services(server: Services) -> Iterable[object]:
         CircuitStore(connection, given_ms),
         ResilienceService(connection.was_silent, server.settings.limits == "on", start_workspace, timeouts),
         LoopDetector(is_enabled=server.settings.limits == "on"),
+        ProtectionGaps(),
         LogTrimmer(connection, workspace_names, server.settings.retain_days, given_ms),
     )
 

@@ -1466,6 +1466,23 @@ class Problems(ApiType, kw_only=True):
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
+    unprotected: list[ProtectionGap] = []
+
+
+class ProtectionGap(ApiType, kw_only=True):
+    """A checkout that undo does not protect, or an agent that a budget cannot stop."""
+
+    workspace: str
+    """The workspace, or '' for all"""
+    feature: str
+    subject: str
+    """The name of the checkout, folder, agent or program"""
+    reason: str
+    remedy: str = ""
+    is_expected: bool = False
+    """The gap is by design or by a setting, and needs no action"""
+    member: str = ""
+    """The member whom it concerns; '' for the owner"""
 
 
 class PullRequestAssignment(ApiType, kw_only=True):

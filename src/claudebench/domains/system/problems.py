@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.core.patterns.label import Consistency
+from claudebench.core.protection import ProtectionGap, ProtectionGaps
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
@@ -142,6 +143,7 @@ class Problems(msgspec.Struct, rename="camel"):
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
+    unprotected: list[ProtectionGap] = msgspec.field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,8 +218,13 @@ def _read_error(stored: bytes) -> str:
 
 
 @handler("problem.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
-async def list_(
-    request: ListProblems, context: Context, problems: ProblemStore, workspaces: Workspaces, health: MetricsCollector
+async def list_(  # noqa: PLR0917 - a handler names its services
+    request: ListProblems,
+    context: Context,
+    problems: ProblemStore,
+    workspaces: Workspaces,
+    health: MetricsCollector,
+    gaps: ProtectionGaps,
 ) -> Problems:
     """List what a user decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
     names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
@@ -237,6 +244,7 @@ async def list_(
         change_groups=[group for report in reports for group in report.change_groups],
         run_notices=[notice for report in reports for notice in report.run_notices],
         unserved=[queue for report in reports for queue in report.unserved],
+        unprotected=await gaps.find(names),
     )
 
 
@@ -272,6 +280,7 @@ EXAMPLES = {
                     "changeGroups": [],
                     "runNotices": [],
                     "unserved": [],
+                    "unprotected": [],
                 },
                 given=(
                     ("task.create", {"text": "Publish the release", "maxAttempts": 1}),
