@@ -322,7 +322,7 @@ class SharedCheckout:
     def check_steps(self, plan: UndoPlan, before: Tree, after: Tree) -> None:
         """Each changed path is in a step that writes, and exactly those steps have changed their path."""
         changed = {path for path in before | after if before.get(path) != after.get(path)}
-        written = {each.path.rstrip("/") for each in plan.steps if each.action not in ("skip", "lost")}
+        written = {each.path.rstrip("/") for each in plan.steps if each.action not in ("skip", "unsure", "lost")}
         skipped = {each.path.rstrip("/") for each in plan.steps} - written
         assert written <= changed, "each step happens"
         assert not skipped & changed, "a skipped path is left alone"

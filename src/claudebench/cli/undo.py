@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 REPLY_WITHIN_S = 3_600.0  # the server may have to scan or write a whole checkout
 # Steps that need attention are printed last, next to the confirmation prompt.
-ACTION_ORDER = ("restore", "remove", "history", "merge", "skip", "lost")
+ACTION_ORDER = ("restore", "remove", "history", "merge", "skip", "unsure", "lost")
 LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}  # by the first character of a diff line
 SUMMARY_MAX = 80  # characters
 CHANGES_GIT_INDEX = re.compile(r"\bgit (add|mv|rm|commit)\b")

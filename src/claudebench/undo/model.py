@@ -82,13 +82,15 @@ class SavedCalls(msgspec.Struct):
     calls: list[SavedCall]
 
 
-Action = Literal["restore", "remove", "merge", "history", "skip", "lost"]
+Action = Literal["restore", "remove", "merge", "history", "skip", "unsure", "lost"]
 
 
 class UndoStep(msgspec.Struct):
     """One step of an undo, for a file, a directory (its path ends with `/`) or a git reference.
 
     `skip` leaves a file as it is, and `lost` means that its previous content was not saved. `detail` gives the reason.
+    `unsure` keeps a change that somebody else may have made, unless `only` names the path. The same path can have a
+    second step, which reverts the changes whose author is certain.
     """
 
     action: Action

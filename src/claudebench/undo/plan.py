@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from textwrap import shorten
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.commits import CommittedFiles
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from claudebench.undo.scanner import Scanner
 
 MERGE_WITHIN_S = 10
+COMMAND_CHARACTERS_MAX = 60
 MOVED_LINES_MIN = 5  # two files can share fewer lines by chance
 WRITES = ("restore", "remove", "merge", "history")  # the actions that change the disk
 HIDDEN = "-"  # the label of a step that is not shown to the user
@@ -102,6 +104,7 @@ class UndoPlanner:
         self._calls = calls
         self._lease_holders = selection.leased
         self._steps: dict[bytes, FileStep] = {}
+        self._unsure_steps: list[FileStep] = []  # for paths that also have a step in `_steps`
         self.cancelled: list[SavedChange] = []
         self.only = {path for name in selection.only for path in self.locate(name)}
         self.agents = {call.agent for call in calls.values() if call.agent}
@@ -127,7 +130,7 @@ class UndoPlanner:
         risks = self._find_risks(changes)
         changes_by_path = self._select_changes(changes)
         for path in sorted(changes_by_path, reverse=True):  # entries before their directory
-            if step := self._plan_file(path, changes_by_path[path], risks.get(path, "")):
+            if step := self._plan_path(path, changes_by_path[path], risks.get(path, "")):
                 self._steps[path] = step
         if not self.only:
             for step in self._plan_history(changes):
@@ -138,7 +141,7 @@ class UndoPlanner:
         while True:
             writes = [step for step in self._steps.values() if step.writes]
             if writes == previous_writes:
-                return list(self._steps.values())
+                return [*self._steps.values(), *self._unsure_steps]
             self._keep_databases_whole(writes)
             self._keep_moved_files(writes)
             self._plan_directories(writes)
@@ -169,7 +172,7 @@ class UndoPlanner:
 
     def _find_risks(self, changes: list[SavedChange]) -> dict[bytes, str]:
         """Return the paths that are too risky to revert unless the user names them, each with the reason."""
-        risks = {change.path: "somebody else may have changed it" for change in changes if change.is_unclear}
+        risks: dict[bytes, str] = {}
         for call_id, call in self._calls.items():
             call_changes = self._journal.list_changes([call_id])
             risks |= _find_possible_renames(call_changes)
@@ -213,6 +216,36 @@ class UndoPlanner:
                 reason = f"somebody else has worked in the checkout {_display_name(checkout)}"
                 risks.update({change.path: reason for change in creations if is_within(change.path, checkout)})
         return risks
+
+    def _plan_path(self, path: bytes, changes: list[SavedChange], risk: str) -> FileStep | None:
+        """Return a path's step, if it needs one. Changes of uncertain authorship stay unless the user named it."""
+        unsure = [change for change in changes if change.is_unclear]
+        if not unsure:
+            return self._plan_file(path, changes, risk)
+        doubt = self._describe_doubt(unsure[0])
+        if self.only:
+            return self._plan_file(path, changes, risk or doubt)
+
+        certain = [change for change in changes if not change.is_unclear]
+        step = self._plan_file(path, certain, risk) if certain else None
+        if step and step.writes:
+            if step.action == "merge":
+                step.detail = "keeps the changes that others may have made"
+            self._unsure_steps.append(FileStep("unsure", path, step.current, step.current, doubt, unsure))
+            return step
+
+        # Offer the path only if naming it would revert it. Otherwise, the obstacle is the more useful message.
+        step = self._plan_file(path, changes, risk)
+        if step and step.writes:
+            step.action = "unsure"
+            step.detail = doubt
+        return step
+
+    def _describe_doubt(self, change: SavedChange) -> str:
+        """Explain to the user why the author of a change is uncertain."""
+        summary = self._journal.read_value("SELECT summary FROM calls WHERE id = ?", change.call)
+        command = shorten(summary, COMMAND_CHARACTERS_MAX, placeholder=" ...")
+        return f"changed while `{command}` ran; you or another program may have written it"
 
     def _plan_file(self, path: bytes, changes: list[SavedChange], risk: str) -> FileStep | None:
         """Return the step that reverts a path's changes, or None if the path already has the resulting version.
@@ -404,7 +437,7 @@ class UndoPlanner:
     def _find_unrestored_lines(self) -> list[tuple[bytes, set[bytes]]]:
         """Return the path and the removed lines of each change that the undo leaves in place, except small edits."""
         unrestored = []
-        for step in self._steps.values():
+        for step in (*self._steps.values(), *self._unsure_steps):
             if step.writes:
                 continue
             for change in step.changes:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from claudebench.undo.scanner import Scanner
 
 STEPS_MAX = 5_000
-ACTIONS_BY_URGENCY = ("lost", "skip", "merge", "history", "restore", "remove")
+ACTIONS_BY_URGENCY = ("lost", "skip", "unsure", "merge", "history", "restore", "remove")
 
 
 def fingerprint(steps: list[FileStep]) -> str:

@@ -35,7 +35,7 @@ async def test_a_refused_call_has_no_changes(agents: RawClient, operator: RawCli
 
     plan = await undo(operator, gemini.name)
 
-    assert describe_steps(plan) == {"src/auth.py": "skip", "docs/a.md": "skip", "run.sh": "restore"}
+    assert describe_steps(plan) == {"src/auth.py": "unsure", "docs/a.md": "unsure", "run.sh": "restore"}
 
 
 async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: RawClient, shop: Path) -> None:

@@ -132,7 +132,7 @@ async def test_commands_at_the_same_time(ada: Developer, agents: RawClient, oper
         await ada.execute("rm -r docs; sh ./*.make")
         await list_calls(operator)
 
-    assert describe_steps(await undo(operator, ada.name)) == {"docs/": "restore", "made.txt": "skip"}
+    assert describe_steps(await undo(operator, ada.name)) == {"docs/": "restore", "made.txt": "unsure"}
     assert describe_steps(await undo(operator, ada.name, "made.txt")) == {"made.txt": "remove"}
 
 

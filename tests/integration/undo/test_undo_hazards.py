@@ -169,7 +169,8 @@ def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Pat
     with pytest.raises(NotFound):
         snapshots.preview("ada", "../other")
     assert describe(snapshots.preview("ada", "docs/../.env")) == {".env": "restore"}
-    assert {step.detail for step in snapshots.preview("ada", "..").steps} == {"somebody else may have changed it"}
+    (detail,) = {step.detail for step in snapshots.preview("ada", "..").steps}
+    assert "another program may have" in detail
 
 
 def test_rewritten_commits_get_a_name(snapshots: LocalSnapshots, shop: Path) -> None:
