@@ -10,33 +10,26 @@ A large file is kept by a hard link instead of a copy. The link survives the fil
 
 from __future__ import annotations
 
-import hashlib
 import os
 import shutil
 import sqlite3
-import stat
-import zlib
-from contextlib import suppress
 from time import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from claudebench.undo.model import FIRST_SCAN_SHARE, GROWTH_SHARE, HISTORY_SHARE, KEPT_S, UndoLimits
+from claudebench.undo.contents import ContentStore
+from claudebench.undo.model import GROWTH_SHARE, HISTORY_SHARE, KEPT_S, UndoLimits
+from claudebench.undo.versions import ABSENT, EXCLUDED, FORGOTTEN, HASH_BYTES, LISTED, UNSAVED, FileVersion, SeenFile
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+
+__all__ = ["ABSENT", "EXCLUDED", "FORGOTTEN", "HASH_BYTES", "LISTED", "UNSAVED", "FileVersion", "SeenFile"]
 
 FILE = "snapshots.db"
 # Saving stops when the disk's free space falls to the smaller of these two amounts.
 FREE_BYTES = 2**30
 FREE_SHARE = 0.05
 LOG_BYTES = 32_000_000  # extra reserve for the largest content, in the write-ahead log and again in the database
-
-# Markers that are stored instead of a content id.
-LISTED = b""  # a directory whose entries are in the journal
-UNSAVED = b"?"  # not read yet, unreadable, or over the size limit; x'3f' in SQL
-EXCLUDED = b"-"  # a directory that is never saved, such as node_modules
-FORGOTTEN = b"!"  # erased by `undo forget`; x'21' in SQL
-HASH_BYTES = 20  # the length of a copied content's id; a hard link's id is longer
 
 _SCHEMA = """
 PRAGMA auto_vacuum = FULL;
@@ -68,8 +61,6 @@ CREATE TABLE IF NOT EXISTS authors (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 """
-_USED_CONTENTS = """SELECT content FROM files
-    UNION ALL SELECT old_content FROM changes UNION ALL SELECT new_content FROM changes"""
 # The old contents that may be dropped to save space, by path and oldest first. It excludes current contents, and both
 # sides of the changes that are most likely to be undone: a deletion, or a cut to less than half the size.
 _DROPPABLE_CONTENTS = """WITH steps AS (
@@ -80,38 +71,6 @@ _DROPPABLE_CONTENTS = """WITH steps AS (
         UNION SELECT old_content FROM steps WHERE is_cut UNION SELECT new_content FROM steps WHERE is_cut)
     GROUP BY old_content ORDER BY path, number"""
 _BELOW = "(directory = :path OR directory BETWEEN :first AND :last)"  # takes `_subtree_parameters`
-
-
-class FileVersion(NamedTuple):
-    """One version of a path: its type and permissions (`st_mode`), and a content id or a marker such as UNSAVED."""
-
-    mode: int
-    content: bytes
-
-    @property
-    def is_directory(self) -> bool:
-        return stat.S_ISDIR(self.mode)
-
-    @property
-    def is_copied(self) -> bool:
-        """Whether the content was saved as a copy in the database."""
-        return len(self.content) == HASH_BYTES
-
-    @property
-    def is_linked(self) -> bool:
-        """Whether the content was saved as a hard link."""
-        return len(self.content) > HASH_BYTES
-
-
-ABSENT = FileVersion(mode=0, content=b"")
-"""The version of a path that does not exist."""
-
-
-class SeenFile(NamedTuple):
-    """A path as the scanner last saw it."""
-
-    signature: int  # a hash of its `stat` result; 0 makes the next scan read the file again
-    version: FileVersion
 
 
 class SavedChange(NamedTuple):
@@ -145,15 +104,16 @@ class Journal:
     def __init__(self, folder: str, limits: UndoLimits) -> None:
         self.folder = folder
         self._limits = limits
-        self._links_folder = f"{folder}/links"
-        os.makedirs(self._links_folder, exist_ok=True)
+        os.makedirs(folder, exist_ok=True)
         database = sqlite3.connect(f"{folder}/{FILE}")
         database.executescript(_SCHEMA)
         self.run = database.execute
         self.commit = database.commit
         self._create_sql_function = database.create_function
         self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
-        self._unused_contents: set[bytes] = set()  # contents that are about to be deleted
+        self.contents = ContentStore(self, limits)
+        self.read = self.contents.read
+        self.save = self.contents.save
         self.growth = 0.0  # bytes added since the last expiry, as a share of the size limit
 
     def read_value(self, query: str, *values: object) -> Any:
@@ -263,44 +223,6 @@ class Journal:
             WHERE path = ? AND call NOT IN ({ignored_ids}) ORDER BY change DESC LIMIT 1"""
         return self.read_value(query, path) or ""
 
-    # -- contents
-
-    def save(self, data: bytes, share: float = 1.0) -> bytes:
-        """Store a content and return its id. Return UNSAVED if it is new and `share` of the size limit is used up."""
-        content = hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).digest()
-        self._unused_contents.discard(content)  # an expiry in progress must not delete it now
-        if not self.read_value("SELECT 1 FROM contents WHERE id = ?", content):
-            if not self.has_room(share):
-                return UNSAVED
-            compressed = zlib.compress(data, level=1)
-            self.run("INSERT INTO contents VALUES (?, ?)", (content, compressed))
-            self.growth += len(compressed) / self._limits.bytes
-        return content
-
-    def link(self, path: bytes, status: os.stat_result) -> bytes:
-        """Keep a file by a hard link and return its content id. Return UNSAVED on failure, as across file systems."""
-        link = f"{self._links_folder}/{status.st_ino}"
-        with suppress(OSError):  # the link may already exist
-            os.link(path, link, follow_symlinks=False)
-            self.growth += status.st_size / self._limits.bytes
-        if os.path.lexists(link) and os.path.samestat(status, os.lstat(link)):
-            return _link_content_id(status)
-        return UNSAVED
-
-    def read(self, version: FileVersion) -> bytes | None:
-        """Return a version's content, or None if it was never copied, was dropped to save space, or is damaged."""
-        compressed = self.read_value("SELECT data FROM contents WHERE id = ?", version.content)
-        with suppress(zlib.error):
-            return zlib.decompress(compressed or b"")
-        return None
-
-    def find_link(self, version: FileVersion) -> tuple[str, bool]:
-        """Return the path of a version's hard link ('' if it has expired), and whether its content is unchanged."""
-        path = f"{self._links_folder}/{_inode_of(version.content)}"
-        with suppress(FileNotFoundError):
-            return path, _link_content_id(os.lstat(path)) == version.content
-        return "", False
-
     # -- limits
 
     @property
@@ -328,8 +250,8 @@ class Journal:
         delete_calls_until = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?"
         now_s = time()
         self.run(delete_calls_until, (now_s - self._limits.days * 86_400,))
-        yield from self._remove_unused()
-        self._remove_excess_links()
+        yield from self.contents.remove_unused()
+        self.contents.remove_excess_links()
         while not self.has_room(HISTORY_SHARE):
             rows = self.run("SELECT began_s FROM calls WHERE running IS NULL AND began_s < ?", (now_s - KEPT_S,))
             start_times = sorted(began_s for (began_s,) in rows)
@@ -338,7 +260,7 @@ class Journal:
                 if not start_times:
                     break
                 self.run(delete_calls_until, (start_times[len(start_times) // 4],))
-            yield from self._remove_unused(dropped_contents)
+            yield from self.contents.remove_unused(dropped_contents)
 
     def _choose_contents_to_drop(self) -> set[bytes]:
         """Return every second old content of each file whose history is too large, sparing its first and last."""
@@ -352,42 +274,6 @@ class Journal:
             if bytes_by_path[path] > self._limits.bytes * GROWTH_SHARE:
                 dropped.update(contents[1:-1:2])
         return dropped
-
-    def _remove_excess_links(self) -> None:
-        """Remove hard links to deleted files, oldest first, until the rest fit into the size limit.
-
-        The last version of a recently deleted file is removed only if the disk is full.
-        """
-        # SQLite takes `old_content` from the row with the highest id. Only hard links have such long content ids.
-        query = f"SELECT old_content, max(id) FROM changes WHERE length(old_content) > {HASH_BYTES} GROUP BY path"
-        last_version_inodes = {_inode_of(content) for content, _ in self.run(query)}
-        # A link takes up space only after the original file was deleted. Its ctime is the time of that deletion.
-        deleted_files = [entry.stat() for entry in os.scandir(self._links_folder) if entry.stat().st_nlink == 1]
-        used_bytes = self.size + sum(status.st_size for status in deleted_files)
-        excess_bytes = used_bytes - self._limits.bytes * FIRST_SCAN_SHARE
-        for status in sorted(deleted_files, key=lambda status: status.st_ctime):
-            is_protected = status.st_ino in last_version_inodes and status.st_ctime > time() - KEPT_S
-            if (excess_bytes > 0 and not is_protected) or self.is_disk_full:
-                os.unlink(f"{self._links_folder}/{status.st_ino}")
-                excess_bytes -= status.st_size
-
-    def _remove_unused(self, dropped_contents: Iterable[bytes] = ()) -> Iterator[None]:
-        """Delete the changes, contents and hard links that nothing refers to, and also `dropped_contents`.
-
-        It yields after each content. A single transaction would delay tool calls, and need as much space as it frees.
-        """
-        self.run("DELETE FROM changes WHERE id NOT IN (SELECT change FROM authors)")
-        unused = self.run(f"SELECT id FROM contents WHERE id NOT IN ({_USED_CONTENTS})")
-        self._unused_contents.update(dropped_contents)
-        self._unused_contents.update(content for (content,) in unused)
-        while self._unused_contents:
-            self.run("DELETE FROM contents WHERE id = ?", (self._unused_contents.pop(),))
-            yield
-        self.commit()
-        linked = self.run(f"SELECT content FROM ({_USED_CONTENTS}) WHERE length(content) > {HASH_BYTES}")
-        used_links = {str(_inode_of(content)) for (content,) in linked}
-        for name in set(os.listdir(self._links_folder)) - used_links:
-            os.unlink(f"{self._links_folder}/{name}")
 
     def save_again(self, path: bytes) -> bool:
         """Let future scans save a forgotten path again. Return False if the path was not forgotten."""
@@ -414,17 +300,8 @@ class Journal:
             self.run(f"UPDATE changes SET {column} = ? WHERE is_erased({column})", (FORGOTTEN,))
         self.run("REPLACE INTO forgotten VALUES (?)", (path,))
         self.forgotten.add(path)
-        for _ in self._remove_unused():  # run it to the end without letting other requests in
+        for _ in self.contents.remove_unused():  # run it to the end without letting other requests in
             pass
         self.run("VACUUM")  # `secure_delete` misses the copies that stay in a page after its rows were rearranged
         self.flush()
         return len({file for file, _ in saved}), len(saved)
-
-
-def _link_content_id(status: os.stat_result) -> bytes:
-    """Return the content id of a hard-linked file: its inode, padded to `HASH_BYTES`, then its size and mtime."""
-    return b"%20d %d %d" % (status.st_ino, status.st_size, status.st_mtime_ns)
-
-
-def _inode_of(link_content_id: bytes) -> int:
-    return int(link_content_id.split()[0])

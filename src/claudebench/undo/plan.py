@@ -321,7 +321,7 @@ class UndoPlanner:
         if not old.is_linked:
             return _NOT_SAVED_REASONS.get(old.content, "")
 
-        link, is_intact = self._journal.find_link(old)
+        link, is_intact = self._journal.contents.find_link(old)
         if not link:
             return "has made room for newer snapshots"
         if not is_intact:

@@ -206,7 +206,7 @@ def _write_temporary(journal: Journal, path: bytes, version: FileVersion) -> Non
     """Recreate a saved file or symbolic link at a temporary path."""
     _try_unlink(path)
     if version.is_linked:
-        link, _ = journal.find_link(version)
+        link, _ = journal.contents.find_link(version)
         os.link(link, path)
     elif (data := journal.read(version)) is None:
         raise OSError("its content is not in the snapshots")

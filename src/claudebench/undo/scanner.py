@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import os
 import stat
-from time import time, time_ns
+from time import time
 from typing import TYPE_CHECKING
 
 from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, SeenFile, is_within
 from claudebench.undo.model import CHANGE_SHARE, FIRST_SCAN_SHARE, KEPT_S, NEW_FILE_SHARE
+from claudebench.undo.versions import read_status, signature_of
 from claudebench.undo.watcher import TreeWatcher
 
 if TYPE_CHECKING:
@@ -26,15 +27,12 @@ if TYPE_CHECKING:
 
     from claudebench.undo.journal import Journal
 
-COPIED_BYTES_MAX = 10_000_000  # a larger file is kept by a hard link
 TEMPORARY = b".claudebench-undo"  # an undo writes each file under this name, and then renames it
 # Names that the journal does not record at all.
 IGNORED = frozenset({b"__pycache__", b".pytest_cache", b".mypy_cache", b".ruff_cache", b".DS_Store", TEMPORARY})
 # Directories that a tool can rebuild. The journal records that they exist, but not their contents.
 INSTALLED = frozenset({b"node_modules", b".venv", b".tox", b".nox", b".next", b".nuxt", b".turbo", b".gradle"})
 REBUILDABLE_MARKERS = (b"/CACHEDIR.TAG", b"/pyvenv.cfg")  # a directory with one of these files counts as INSTALLED
-SECOND_NS = 10**9
-TICK_NS = 20 * 10**6  # the assumed resolution of file timestamps that have fractions of a second
 
 
 class Scanner:
@@ -117,54 +115,28 @@ class Scanner:
 
     def is_unchanged(self, path: bytes, version: FileVersion) -> bool:
         """Return whether a path on disk still has the given version. No change is recorded."""
-        status = _read_status(path)
+        status = read_status(path)
         if status is None:
             return version == ABSENT
         if stat.S_ISDIR(status.st_mode):
             # Ignore the owner's permissions, which an undo extends while it writes to the directory.
             compared_bits = stat.S_IRWXG | stat.S_IRWXO
             return version.is_directory and (status.st_mode & compared_bits) == (version.mode & compared_bits)
-        if self._journal.get(path) == SeenFile(_signature(status), version):
+        if self._journal.get(path) == SeenFile(signature_of(status), version):
             return True
-        return self._save_file(path, status, share=1.0).version == version
+        return self._journal.contents.save_file(path, status, share=1.0).version == version
 
     def accept(self, path: bytes) -> FileVersion:
         """Store a path's current version as the last seen one without reporting a change, and return that version."""
         signature, version = self._journal.get(path)
-        status = _read_status(path)
+        status = read_status(path)
         if status and stat.S_ISDIR(status.st_mode):
             version = FileVersion(status.st_mode, version.content if version.is_directory else LISTED)
         else:
             self._journal.remove_below(path)
-            signature, version = self._save_file(path, status, share=1.0)
+            signature, version = self._journal.contents.save_file(path, status, share=1.0)
         self._journal.put(path, signature, version)
         return version
-
-    def _save_file(self, path: bytes, status: os.stat_result | None, share: float) -> SeenFile:
-        """Save the content of a file or symbolic link if possible, and return its signature and version."""
-        if status is None:
-            return SeenFile(signature=0, version=ABSENT)
-        mode = status.st_mode
-        if path in self._journal.forgotten:
-            return SeenFile(_signature(status), FileVersion(mode, FORGOTTEN))
-
-        content = UNSAVED
-        is_large = status.st_size > COPIED_BYTES_MAX
-        # A link suits git's index too: git replaces it often, but never writes to it in place.
-        if stat.S_ISREG(mode) and (is_large or path.endswith(b"/.git/index")):
-            content = self._journal.link(path, status)
-        if content == UNSAVED and not is_large:
-            data = _read_bytes(path, mode)
-            if data is not None:
-                content = self._journal.save(data, share)
-
-        # A second write within one tick of the file system's clock could leave the signature unchanged. A file that
-        # was just written therefore gets the signature 0, which makes the next visit read it again.
-        has_subsecond_times = status.st_ctime_ns % SECOND_NS != 0
-        tick_ns = TICK_NS if has_subsecond_times else 2 * SECOND_NS
-        is_recent = content != UNSAVED and time_ns() - status.st_ctime_ns < tick_ns
-        signature = 0 if is_recent else _signature(status)
-        return SeenFile(signature, FileVersion(mode, content))
 
     def _use_root(self, root: bytes) -> None:
         """Mark a root as used now, and queue its first scan if the journal does not know it yet."""
@@ -187,24 +159,24 @@ class Scanner:
         if self._is_ignored(path) or not is_tracked:
             return False
         try:
-            status = _read_status(path)
+            status = read_status(path)
         except OSError:
             return False
         signature, old = self._journal.get(path)
         if status and stat.S_ISDIR(status.st_mode):
             return self._update_directory(path, status.st_mode, old)
-        if not status or _signature(status) != signature:
+        if not status or signature_of(status) != signature:
             # The file is new, changed or deleted. One that already has a saved copy may use more of the size limit.
             changed_file_share = CHANGE_SHARE if old.is_copied else max(share, NEW_FILE_SHARE)
             self._update_file(path, status, old, changed_file_share)
         elif old.content == UNSAVED and self._journal.has_room(share):
-            saved = self._save_file(path, status, share)
+            saved = self._journal.contents.save_file(path, status, share)
             self._journal.put(path, saved.signature, saved.version)
         return False
 
     def _update_file(self, path: bytes, status: os.stat_result | None, old: FileVersion, share: float) -> None:
         """Save a path that is now a file or missing (`status` is None), and report how it differs from `old`."""
-        signature, new = self._save_file(path, status, share)
+        signature, new = self._journal.contents.save_file(path, status, share)
         if old.is_directory:  # everything in it is gone too
             for entry, version in self._journal.remove_below(path):
                 self._on_change(entry, version, ABSENT)
@@ -242,7 +214,7 @@ class Scanner:
         self.watcher.watch(directory)
         prefix = directory + b"/"
         try:
-            on_disk = {name: _read_status(prefix + name) for name in os.listdir(directory)}
+            on_disk = {name: read_status(prefix + name) for name in os.listdir(directory)}
         except OSError:
             return []
 
@@ -251,12 +223,14 @@ class Scanner:
             for name, status in on_disk.items():
                 path = prefix + name
                 if status and not self._is_ignored(path) and self._journal.get(path).version == ABSENT:
-                    self._journal.put(path, _signature(status), FileVersion(status.st_mode, UNSAVED))
+                    self._journal.put(path, signature_of(status), FileVersion(status.st_mode, UNSAVED))
 
         signatures = self._journal.list_signatures(directory)
         all_names = on_disk.keys() | signatures.keys()
         directory_names = {name for name, status in on_disk.items() if status and stat.S_ISDIR(status.st_mode)}
-        unchanged = {name for name, status in on_disk.items() if status and _signature(status) == signatures.get(name)}
+        unchanged = {
+            name for name, status in on_disk.items() if status and signature_of(status) == signatures.get(name)
+        }
         files = [prefix + name for name in all_names - directory_names - unchanged]
         subdirectories = [prefix + name for name in directory_names]
         for path in files + subdirectories:
@@ -274,30 +248,3 @@ def _is_rebuildable(directory: bytes) -> bool:
     if os.path.basename(directory) in INSTALLED:
         return True
     return any(os.access(directory + marker, os.F_OK) for marker in REBUILDABLE_MARKERS)
-
-
-def _signature(status: os.stat_result) -> int:
-    """Return a hash of a file's metadata, which reveals a change without reading the file."""
-    return hash((status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_mode))
-
-
-def _read_status(path: bytes) -> os.stat_result | None:
-    """Return a path's `lstat` result, or None if it is missing or is a pipe, socket or device."""
-    try:
-        status = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
-        return None
-    return status if stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK) else None
-
-
-def _read_bytes(path: bytes, mode: int) -> bytes | None:
-    """Return a file's content or a symbolic link's target, or None if it is unreadable or too large to copy."""
-    try:
-        if stat.S_ISLNK(mode):
-            return os.readlink(path)
-        # A pipe or a link may have replaced the file just now.
-        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW), "rb") as file:
-            data = file.read(min(os.fstat(file.fileno()).st_size, COPIED_BYTES_MAX) + 1)
-    except OSError:
-        return None
-    return data if data is not None and len(data) <= COPIED_BYTES_MAX else None

@@ -22,7 +22,7 @@ from tests.support.undo import GIT_USER, Developer, create_shop, list_calls, rea
 from tests.support.undo_requests import LocalSnapshots
 
 from claudebench.testing import eventually
-from claudebench.undo import scanner
+from claudebench.undo import contents, scanner
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -105,7 +105,7 @@ class Scene:
         self.data = folder / "run/data"
         shutil.rmtree(self.template / ".git/hooks")
         git(self.template, "branch", "old", git(self.template, "commit-tree", "stash^{tree}", "-m", "old"))
-        (self.template / "shop.db").write_bytes(b"\0" * (scanner.COPIED_BYTES_MAX + 1))
+        (self.template / "shop.db").write_bytes(b"\0" * (contents.COPIED_BYTES_MAX + 1))
         self.copy()
         self.run(accident.later)
         self.expected = read_all(self.shop)
@@ -149,7 +149,7 @@ class Scene:
 
 @pytest.fixture
 def _small_files_are_linked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scanner, "COPIED_BYTES_MAX", 20_000)
+    monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 20_000)
 
 
 @pytest.mark.usefixtures("_small_files_are_linked")

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.support.undo import write_files
 
-from claudebench.undo import journal, process, scanner
+from claudebench.undo import contents, journal, process
 from claudebench.undo.journal import Journal
 from claudebench.undo.model import GROWTH_SHARE, CallStart, UndoLimits
 from claudebench.undo.requests import DISK_FULL, UndoRequests
@@ -120,7 +120,7 @@ def test_a_busy_database_is_thinned_out(tmp_path: Path) -> None:
 
 def test_links_to_replaced_files_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A large file that each call builds anew stays within the limit, and a file that was just deleted is kept."""
-    monkeypatch.setattr(scanner, "COPIED_BYTES_MAX", 1_000)
+    monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 1_000)
     shop = Checkout(tmp_path, 4)
     shop.call({"data": bytes(MB + 1)})
     shop.call({"data": None})
