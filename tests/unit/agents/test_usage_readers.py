@@ -51,6 +51,19 @@ def test_codex_counts_requests_not_totals(tmp_path: Path) -> None:
     assert counts == [(10, 60, 30, 9, ""), (10, 60, 30, 9, ""), (10, 60, 30, 9, "child")]
 
 
+def test_an_older_codex_has_the_model_of_the_turn(tmp_path: Path) -> None:
+    """A request without a model counts once, for the model of the latest turn or else for an unknown one."""
+    first, second = (codex_request("main", total) for total in (109, 218))
+    del first["payload"]["model"], second["payload"]["model"]
+    turn = {**TIME, "type": "turn_context", "payload": {"model": "large"}}
+    info = {"last_token_usage": second["payload"]["usage"]}
+    repetition = {**TIME, "type": "event_msg", "payload": {"type": "token_count", "info": info}}
+
+    (report,) = read("codex", transcript_path=write(tmp_path / "main", first, turn, second, repetition))
+
+    assert [(request["model"], request["output"]) for request in report["requests"]] == [("unknown", 9), ("large", 9)]
+
+
 def test_codex_without_a_transcript_is_unknown() -> None:
     """A session that keeps no transcript does not count as one without usage."""
     assert read("codex", hook_event_name="Stop", transcript_path=None) == [{"unknown": MISSING}]

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.transcripts import ModelRequest, SubscriptionLimit, to_ms
+from claudebench.agents.transcripts import TEXT_MAX, ModelRequest, SubscriptionLimit, to_ms
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-MARKERS = (b'"token_usage_record"', b'"used_percent"')
+MARKERS = (b'"token_usage_record"', b'"turn_context"', b'"used_percent"')
+UNKNOWN_MODEL = "unknown"  # it has no price, but its tokens count
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
@@ -21,9 +22,12 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
     return paths
 
 
-def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest | SubscriptionLimit]:
+def parse(record: Any, state: dict[str, Any]) -> Iterator[ModelRequest | SubscriptionLimit]:
     """Yield the model request or the subscription limits in one line of a transcript."""
     payload = record["payload"]
+    if record["type"] == "turn_context":  # version 0.172 and older name the model only here
+        state["model"] = str(payload["model"])[:TEXT_MAX]
+        return
     if record["type"] == "token_usage_record":
         usage = payload["usage"]
         thread = payload["thread_id"]
@@ -33,7 +37,7 @@ def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest | Subscr
             # `response_id` is whatever the provider sends, and need not be unique.
             id=f"{payload['turn_id']}:{payload['thread_token_usage']['total_tokens']}",
             at_ms=to_ms(record["timestamp"]),
-            model=payload["model"],
+            model=payload.get("model") or state.get("model", UNKNOWN_MODEL),
             input=usage["input_tokens"] - read - written,
             cache_read=read,
             cache_write=written,
