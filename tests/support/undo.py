@@ -10,8 +10,12 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
+import msgspec
 from tests.support.colleagues import VENDORS, Answer, Colleague, read_answer
 from tests.support.git import create_repository, git
+
+from claudebench.core.protection import ProtectionGap
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -95,6 +99,17 @@ async def undo(operator: RawClient, target: str, *only: str) -> Any:
 async def list_calls(operator: RawClient, **params: Any) -> Any:
     """Return the saved calls, newest first."""
     return (await operator.call("undo.list", **params))["calls"]
+
+
+async def wait_for_gaps(client: RawClient, *beginnings: str) -> None:
+    """Wait until the workspace has exactly the gaps in protection whose lines begin like this."""
+
+    async def has_gaps() -> bool:
+        gaps = msgspec.convert((await client.call("problem.list"))["unprotected"], list[ProtectionGap])
+        lines = [gap.describe() for gap in gaps]
+        return len(lines) == len(beginnings) and all(map(str.startswith, lines, beginnings))
+
+    await eventually(has_gaps)
 
 
 def describe_steps(plan: Any) -> dict[str, str]:

@@ -6,12 +6,14 @@ together with its cause, and nobody has to dismiss it.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from msgspec import Meta
+
+if TYPE_CHECKING:
+    from claudebench.identity import Identity
 
 
 class ProtectionGap(msgspec.Struct, rename="camel", frozen=True, kw_only=True):
@@ -30,6 +32,10 @@ class ProtectionGap(msgspec.Struct, rename="camel", frozen=True, kw_only=True):
         if self.feature == "budget":
             return f"The budget cannot stop {self.subject}"
         return f"Undo leaves out {self.subject}" if self.is_expected else f"Undo does not protect {self.subject}"
+
+    def concerns(self, user: Identity) -> bool:
+        """Return whether a user's screens show the gap. Operators set the budgets, so they see every gap in them."""
+        return self.member == user.member or (self.feature == "budget" and user.role == "operator")
 
     def describe(self) -> str:
         """Return the gap as one line for the user."""
@@ -52,5 +58,7 @@ class ProtectionGaps:
 
     async def find(self, workspaces: Sequence[str]) -> list[ProtectionGap]:
         """Return the gaps in some workspaces, first those that need action."""
-        by_source = await asyncio.gather(*(source(workspaces) for source in self._sources))
-        return sorted((gap for gaps in by_source for gap in gaps), key=lambda gap: gap.is_expected)
+        gaps: list[ProtectionGap] = []
+        for source in self._sources:
+            gaps += await source(workspaces)
+        return sorted(gaps, key=lambda gap: gap.is_expected)

@@ -11,6 +11,8 @@ from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
+GAPS_REPORT = -1
+"""Stands in place of a request id when the snapshot process reports the gaps of undo on its own."""
 DAMAGED = "damaged"
 """The name of a marker file in the snapshot folder. It shows that a corrupt database was deleted."""
 

@@ -19,8 +19,9 @@ from select import select
 from time import monotonic
 
 from claudebench.errors import ClaudeBenchError
+from claudebench.undo.gaps import REPORT_EVERY_S
 from claudebench.undo.journal import FILE, Journal
-from claudebench.undo.model import DAMAGED, GROWTH_SHARE, KEPT_S
+from claudebench.undo.model import DAMAGED, GAPS_REPORT, GROWTH_SHARE, KEPT_S
 from claudebench.undo.requests import UndoRequests
 
 TURN_S = 0.005  # how long one job runs before the next gets its turn
@@ -51,7 +52,9 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
     last_expiry_s = monotonic() - EXPIRE_EVERY_S
     last_request_s = monotonic()
     while jobs or monotonic() - last_request_s < IDLE_S:
-        timeout_s = 0 if jobs else EXPIRE_IF_FULL_S
+        handlers.gaps.report(lambda gaps: replies.send((GAPS_REPORT, gaps)))
+        pause_s = REPORT_EVERY_S if handlers.gaps.is_pending else EXPIRE_IF_FULL_S
+        timeout_s = 0 if jobs else pause_s
         readable, _, _ = select([requests], [], [], timeout_s)
         if readable:  # a new request goes first, because most finish in one turn
             jobs.insert(0, _handle_request(journal, handlers, requests, replies))

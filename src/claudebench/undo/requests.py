@@ -21,6 +21,7 @@ from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
 from claudebench.undo.coverage import list_protection
+from claudebench.undo.gaps import GapReporter
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
 from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlanner
@@ -36,8 +37,6 @@ DIFF_BYTES_MAX = 1_000_000
 DIFF_LINES_MAX = 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
 DISK_FULL = "the disk of the snapshots is nearly full"
-EXCLUDE_HINT = "put a file CACHEDIR.TAG into directories that need no undo"
-LATE_CALLS_MIN = 30  # per hour, before it is reported as a problem; some late calls are normal during the first scan
 _NO_NEWLINE = "\n\\ No newline at end of file\n"
 # A target is a call in any workspace, or a task or an agent with its subagents. '' matches every target or workspace.
 _MATCHES_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
@@ -92,6 +91,7 @@ class UndoRequests:
         self._authors = ChangeAuthors(journal)
         self._scanner = Scanner(journal, self._authors.record)
         self.background: list[Iterator[None]] = []
+        self.gaps = GapReporter(self.list_protection)
 
     def resume(self, tokens: set[str]) -> None:
         """Recover the calls and undos that the previous process left unfinished.
@@ -114,6 +114,7 @@ class UndoRequests:
         directories = (os.path.realpath(directory),)
         start = model.CallStart(workspace=workspace, agent="", summary="", directories=directories, runs_git=True)
         roots = RunningCall.locate(start, self._scanner.roots).roots
+        self.gaps.note_use(workspace, roots)
         self.background.append(self._scan(workspace, roots))
 
     def begin(self, token: str, start: model.CallStart, until_s: float) -> Generator[None, None, model.CallSnapshot]:
@@ -144,6 +145,7 @@ class UndoRequests:
         if problem:
             self._journal.update_call(call.id, not_saved=problem)
         self._authors.running[token] = call
+        self.gaps.note_use(start.workspace, call.roots)
         return model.CallSnapshot(problem)
 
     def _find_snapshot_problem(self, call: RunningCall) -> str:
@@ -359,27 +361,6 @@ class UndoRequests:
     def list_protection(self) -> list[model.CheckoutProtection]:
         """Return the state of each known checkout that still exists. It scans nothing."""
         return list_protection(self._journal, self._scanner)
-
-    def find_problems(self) -> list[str]:
-        """Return a message, including a remedy, for each problem that makes snapshots incomplete."""
-        journal = self._journal
-        problems = []
-        query = "SELECT count(*) FROM calls WHERE not_saved = ? AND began_s > ?"
-        late_calls = journal.read_value(query, TOO_SLOW, time() - 3_600)
-        if late_calls >= LATE_CALLS_MIN:
-            problems.append(f"for {late_calls} calls of the last hour, {TOO_SLOW}; {EXCLUDE_HINT}")
-        if journal.is_disk_full:
-            problems.append(f"{DISK_FULL}, so nothing new is saved; free some space")
-        damage_marker = f"{journal.folder}/{model.DAMAGED}"
-        if os.path.exists(damage_marker):
-            problems.append(f"the snapshots were damaged, so earlier calls cannot be undone; delete {damage_marker}")
-        is_at_size_limit = not journal.is_disk_full and not journal.has_room(model.FIRST_SCAN_SHARE)
-        for root in self._scanner.roots:
-            unsaved = journal.find_unsaved(root).decode(errors="replace")
-            if unsaved and is_at_size_limit:
-                problems.append(f"some files, such as {unsaved}, do not fit; raise undo_max_mb, or {EXCLUDE_HINT}")
-                break
-        return problems
 
     def expire(self) -> Iterator[None]:
         """Remove unused checkouts and old calls from the journal. Checkouts expire sooner when space is short."""

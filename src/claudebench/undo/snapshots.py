@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Any
 
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.repository import find_repository
-from claudebench.undo.model import WAIT_S, CallSnapshot
+from claudebench.undo.gaps import MissCause, UndoGaps
+from claudebench.undo.model import GAPS_REPORT, WAIT_S, CallSnapshot
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -36,7 +37,7 @@ SILENT_MAX_S = 300.0  # a process that has a request and sends no reply for this
 RESTART_AFTER_S = 1.0  # the pause after a crash, so that a persistent error does not start a process for every call
 STOP_WITHIN_S = 2.0
 WAITING_MAX = 1_000  # unanswered requests
-SWITCHED_OFF = "undo is switched off"
+SWITCHED_OFF = MissCause.OFF.reason
 logger = logging.getLogger("claudebench.undo")
 
 
@@ -64,6 +65,7 @@ class Snapshots:
         self.limits = limits
         self.is_on = is_on
         self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
+        self.gaps = UndoGaps()
         self.failure = ""  # why the process last failed
         self.failed_s = 0.0  # the monotonic time of that failure
         self.pid = 0  # 0 while no process is running
@@ -95,12 +97,14 @@ class Snapshots:
                     if not is_in_checkout:
                         return CallSnapshot(is_in_checkout=False)
                 if not self.is_on:
+                    self.gaps.note_miss(start, MissCause.OFF)
                     return CallSnapshot(SWITCHED_OFF)
                 loop = asyncio.get_running_loop()
                 token = token_hex(8)
                 remaining_s = (timeout.when() or 0) - loop.time()
                 scan_until_s = monotonic() + remaining_s - REPLY_S
                 reply = self._send("begin", token, start, scan_until_s)
+                self.gaps.follow(start, reply, self.wait_s)
                 call = OpenCall(key, start, token, reply)
                 call.timer = loop.call_later(CALL_MAX_S, lambda: self._end(call, is_late=True))
                 self._open_calls.setdefault((start.workspace, start.agent), []).append(call)
@@ -258,6 +262,7 @@ class Snapshots:
         finally:
             self.pid = 0
             self._stdin = None
+            self.gaps.reported = []
             await _stop(process)
             read_stderr.cancel()
 
@@ -273,6 +278,9 @@ class Snapshots:
                     return
                 continue
             request_id, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
+            if request_id == GAPS_REPORT:
+                self.gaps.reported = result
+                continue
             _, reply = self._unanswered.pop(request_id)
             reply.set_result(result)
 

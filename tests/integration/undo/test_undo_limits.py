@@ -14,7 +14,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository
 from tests.support.timeouts import PATIENT_SNAPSHOTS
-from tests.support.undo import Developer, list_calls, read_tree, undo, write_files
+from tests.support.undo import Developer, list_calls, read_tree, undo, wait_for_gaps, write_files
 
 from claudebench.testing import eventually, serve
 
@@ -66,9 +66,12 @@ async def test_a_stopped_and_then_killed_process(tmp_path: Path, shop: Path) -> 
         find_process(server).send_signal(signal.SIGSTOP)
 
         assert "within 2 seconds" in await run_recorded(ada, "touch")
+        await wait_for_gaps(client, "Undo does not protect w: the snapshot process does not reply")
 
         find_process(server).kill()
+        await wait_for_gaps(client, "Undo does not protect w: the snapshot process failed")
         await check_that_it_heals(ada, client, shop)
+        await wait_for_gaps(client)
         assert "it was killed" in str((await client.call("undo.status"))["problems"])
 
 

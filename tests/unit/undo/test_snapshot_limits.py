@@ -142,7 +142,7 @@ def test_a_checkout_larger_than_the_limit(tmp_path: Path) -> None:
     assert shop.call({}, deletes="z/deep/a") == "z/deep/a could not be saved"
     assert shop.call({"z/deep/b": b"new"}, edits="z/deep/b") == ""
     assert shop.read_former("z/deep/b") == [b"b"]
-    assert "raise undo_max_mb" in shop.work.find_problems()[0]
+    assert "raise undo_max_mb" in shop.work.list_protection()[0].remedy
     assert shop.read_size() < 2 * MB
 
 
@@ -154,12 +154,12 @@ def test_the_last_free_space_is_not_used(tmp_path: Path, monkeypatch: pytest.Mon
     with monkeypatch.context() as patch:
         patch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=20 * MB))
         assert shop.call({"b": os.urandom(MB)}) == DISK_FULL
-        assert DISK_FULL in shop.work.find_problems()[0]
+        assert DISK_FULL in shop.work.list_protection()[0].reason
         assert shop.read_size() < MB
         shop.call({})
 
     assert shop.call({"b": None}, deletes="b") == ""
-    assert shop.work.find_problems() == []
+    assert shop.work.list_protection()[0].state == "protected"
 
 
 @pytest.mark.parametrize("seed", [2, 63, 146])  # with these, SQLite leaves copies of deleted rows in its pages

@@ -19,7 +19,7 @@ async def test_no_process_is_left(tmp_path: Path) -> None:
     snapshots = Snapshots(tmp_path / "undo", UndoLimits(7, 2**30), is_on=True)
     running = asyncio.create_task(snapshots.run())
     await asyncio.sleep(0)
-    await snapshots.request("find_problems")
+    await snapshots.request("list_protection")
     pid = snapshots.pid
 
     running.cancel()

@@ -17,10 +17,10 @@ from claudebench.cli.screen.pages import (
     HAS_QUESTION,
     NOT_GUARDED,
     ScreenPage,
-    read_alerts,
     read_denied,
     read_files,
     read_sessions,
+    read_status_lines,
     read_tasks,
 )
 from claudebench.cli.screen.question_prompt import QuestionPrompt
@@ -66,7 +66,8 @@ def run(url: str, token_file: Path | None, *, json: bool) -> None:
     else:
         page = read_sessions(client)
         output.print_table(page.columns, page.rows)
-        for hint in (*read_alerts(client), *page.hints):
+        status = read_status_lines(client)
+        for hint in (*status.alerts, *page.hints, *status.notes):
             output.print_note(hint)
 
 
@@ -115,10 +116,10 @@ def _read_page(client: TerminalClient, key: str, prompt: QuestionPrompt) -> Scre
     """Refresh the questions and read the page for `key`. If the server is unavailable, return an error page."""
     try:
         prompt.refresh()
-        alerts = read_alerts(client)
+        status = read_status_lines(client)
         _, read_page = PAGES[key]
         page = read_page(client)
-        return replace(page, alerts=alerts + page.alerts)
+        return replace(page, alerts=status.alerts + page.alerts, notes=status.notes)
     except (TimedOut, Unavailable) as error:
         hints = [error.message]
         if error.data.get("reason") == "server":
@@ -171,6 +172,10 @@ def _render(
     if len(above) + len(hints) + ROWS_MIN > console.height and above:
         hints = []  # what waits for the user is more urgent
     footer_rows = 3  # "N more", a blank line and the keys
+    width = console.width - MARGIN
+    notes = [part for note in page.notes for part in Text(output.format_cell(note), "dim").wrap(console, width)]
+    if notes and len(above) + len(hints) + len(notes) + ROWS_MIN + footer_rows < console.height:
+        hints += [line(""), *notes]
     rows_max = max(console.height - len(above) - len(hints) - footer_rows, 1)
     cells = [[output.format_cell(cell) for cell in row] for row in page.rows[:rows_max]]
     table = Table.grid(padding=(0, 2, 0, 0))

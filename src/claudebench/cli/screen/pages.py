@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass, field
 from textwrap import shorten
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
@@ -63,6 +63,14 @@ class ScreenPage:
     rows: Sequence[tuple[str, ...]]
     hints: list[str] = field(default_factory=list)
     alerts: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)  # shown below the hints, if there is room
+
+
+class StatusLines(NamedTuple):
+    """The lines that every page shows. Alerts need the user, and notes only inform."""
+
+    alerts: list[str]
+    notes: list[str]
 
 
 def read_identity(client: TerminalClient) -> Identity:
@@ -221,8 +229,8 @@ def read_pauses(client: TerminalClient) -> list[dict[str, str]]:
     return list(client.call("problem.list", allWorkspaces=True, limit=1)["pauses"])
 
 
-def read_alerts(client: TerminalClient) -> list[str]:
-    """Return the alert lines: data loss, destructive calls, halts, paused workers, questions, and waiting changes."""
+def read_status_lines(client: TerminalClient) -> StatusLines:
+    """Return the lines on lost work, halts, gaps in protection, paused workers, questions, and waiting changes."""
     problems = client.call("problem.list", allWorkspaces=True, limit=ALERTS_PER_KIND_MAX)
     own_member = read_identity(client).member if problems["asking"] else ""
     asking_tasks = [task for task in problems["asking"][:ALERTS_PER_KIND_MAX] if task.get("member", "") == own_member]
@@ -231,9 +239,35 @@ def read_alerts(client: TerminalClient) -> list[str]:
         alerts.append(loss)
     alerts += map(_describe_destruction, problems.get("destroyed", [])[:ALERTS_PER_KIND_MAX])
     alerts += map(describe_halt, client.call("agent.list_halts")["halts"])
+    gaps = describe_unprotected(client, problems)
+    alerts += gaps.alerts
     alerts += map(_describe_pause, problems["pauses"])
     alerts += map(_describe_task_question, asking_tasks)
-    return alerts + describe_reviews(client, problems)
+    return StatusLines(alerts + describe_reviews(client, problems), gaps.notes)
+
+
+def describe_unprotected(client: TerminalClient, problems: dict[str, Any]) -> StatusLines:
+    """Return where undo or a budget does not work for the user's agents, from a reply of `problem.list`."""
+    lines = StatusLines(alerts=[], notes=[])
+    if not problems.get("unprotected"):
+        return lines
+    import msgspec
+
+    from claudebench.core.protection import ProtectionGap
+
+    identity = read_identity(client)
+    for gap in msgspec.convert(problems["unprotected"], list[ProtectionGap]):
+        if gap.concerns(identity):
+            kind = lines.notes if gap.is_expected else lines.alerts
+            kind.append(gap.describe())
+    return StatusLines(_keep_first(lines.alerts), _keep_first(lines.notes))
+
+
+def _keep_first(lines: list[str]) -> list[str]:
+    hidden = len(lines) - ALERTS_PER_KIND_MAX
+    if hidden <= 1:  # the count would take a line too
+        return lines
+    return [*lines[:ALERTS_PER_KIND_MAX], f"and {hidden} more; to see all: claudebench open"]
 
 
 def describe_reviews(client: TerminalClient, problems: dict[str, Any]) -> list[str]:

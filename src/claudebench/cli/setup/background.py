@@ -208,7 +208,7 @@ def status(data_dir: str | None, json: bool) -> int:
             output.print_text(attention["loss"])
         if attention:
             _print_attention(attention["halts"], attention["questions"])
-        for line in attention.get("reviews", ()):
+        for line in (*attention.get("unprotected", ()), *attention.get("reviews", ())):
             output.print_text(line)
         if watching:
             output.print_text(f"the guard {watching}; to end this: claudebench guard mode standard")
@@ -244,17 +244,20 @@ def _describe_watching() -> str:
 
 
 def _read_attention(url: str) -> dict[str, Any]:
-    """Return what needs the user: `halts`, `questions`, and any `loss` or `reviews`. Return {} if a call fails."""
+    """Return what needs the user: `halts`, `questions`, any `loss`, `unprotected` or `reviews`; {} on an error."""
     from claudebench.cli.client import connect
-    from claudebench.cli.screen.pages import describe_reviews
+    from claudebench.cli.screen.pages import describe_reviews, describe_unprotected
 
     client = connect(url, timeout_s=ANSWER_WITHIN_S)
     try:
         attention = {**client.call("agent.list_halts"), **client.call("approval.list", allWorkspaces=True)}
         problems = client.call("problem.list", allWorkspaces=True, limit=1)
         reviews = describe_reviews(client, problems)
+        unprotected = describe_unprotected(client, problems).alerts
     except ClaudeBenchError:
         return {}
+    if unprotected:
+        attention["unprotected"] = unprotected
     if reviews:
         attention["reviews"] = reviews
     if loss := problems.get("loss"):

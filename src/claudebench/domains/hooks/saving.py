@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.guard.model import ALLOW
+from claudebench.undo.gaps import MissCause
 from claudebench.undo.model import CallSnapshot, CallStart
 from claudebench.undo.snapshots import SWITCHED_OFF
 
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
 
 SUMMARY_MAX = 300  # characters
 MIN_SEARCH_S = 0.5  # time to search for uncommitted work, even if the snapshot has used up the wait
-ELSEWHERE = CallSnapshot("the server runs on another machine, or as another user")
-IN_SANDBOX = CallSnapshot("files in a sandbox are not saved")
+ELSEWHERE = CallSnapshot(MissCause.REMOTE.reason)
+IN_SANDBOX = CallSnapshot(MissCause.SANDBOX.reason)
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
 
@@ -100,6 +101,8 @@ class CallSaving:
             self.snapshots.end(self.start.workspace, self.start.agent)
         if self.is_local:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
+        else:
+            self.snapshots.gaps.note_miss(self.start, MissCause.SANDBOX if self.worktree else MissCause.REMOTE)
 
     async def reconsider(self, decision: Decision) -> Decision:
         """Adjust a decision to the result of the snapshot.

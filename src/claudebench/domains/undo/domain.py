@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.protection import ProtectionGaps
 from claudebench.domains.undo import undo
 from claudebench.errors import ClaudeBenchError
 from claudebench.undo.model import UndoLimits
@@ -32,6 +33,7 @@ def _services(server: Services) -> Iterable[object]:
     )
     events = undo.UndoEvents(server.connection, snapshots, server.given_ms, list_cache={})
     snapshots.on_end = events.record_call
+    server[ProtectionGaps].add_source(snapshots.gaps.find)
     return snapshots, events
 
 

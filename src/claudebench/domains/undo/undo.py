@@ -27,6 +27,7 @@ from claudebench.core.store.workspaces import AllWorkspaces
 from claudebench.domains.events.model import EmitResult
 from claudebench.errors import ClaudeBenchError, Conflict, NotFound, quote_name
 from claudebench.undo import model
+from claudebench.undo.gaps import SHOWN_S, describe_gaps
 from claudebench.undo.snapshots import Snapshots
 
 if TYPE_CHECKING:
@@ -38,7 +39,6 @@ CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False)
 UNDONE = LuaScript(__package__, "undone")
 TASK_OF_CALL = LuaScript(__package__, "task_of_call")
 SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)
-FAILURE_SHOWN_S = 600.0  # how long `undo.status` reports a crash of the snapshot process
 NAMED_MAX = 20  # files named in the message to an agent
 SETTLED_MAX = 5_000  # calls whose loss reports one undo clears
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
@@ -225,16 +225,7 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
     """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""
     folder = snapshots.folder
     limits = snapshots.limits
-    problems = []
-    try:
-        if snapshots.is_on and folder.exists():
-            problems = await asyncio.wait_for(snapshots.request("find_problems"), 2 * model.WAIT_S)
-            if snapshots.failure and monotonic() - snapshots.failed_s < FAILURE_SHOWN_S:
-                problems.append(f"the snapshot process was restarted: {snapshots.failure}; act only if it repeats")
-    except TimeoutError:
-        problems = [f"the snapshot process {snapshots.pid} does not reply; kill it, and the next call starts another"]
-    except ClaudeBenchError as error:
-        problems = [f"{error.message}; remove the cause, or delete {folder} to start again"]
+    problems = await _diagnose(snapshots) if snapshots.is_on and folder.exists() else []
     size = 0
     for path in folder.rglob("*"):
         with suppress(FileNotFoundError):
@@ -250,6 +241,24 @@ async def status(request: EmptyRequest, context: Context, snapshots: Snapshots) 
         days=limits.days,
         problems=problems,
     )
+
+
+async def _diagnose(snapshots: Snapshots) -> list[str]:
+    """Test the snapshot process with a request, and return each problem in the form `PROBLEM; REMEDY`."""
+    try:
+        checkouts = await asyncio.wait_for(snapshots.request("list_protection"), 2 * model.WAIT_S)
+    except TimeoutError:
+        return [f"the snapshot process {snapshots.pid} does not reply; kill it, and the next call starts another"]
+    except ClaudeBenchError as error:
+        return [f"{error.message}; remove the cause, or delete {snapshots.folder} to start again"]
+
+    problems = [gap.describe() for checkout in checkouts for gap in describe_gaps(checkout) if not gap.is_expected]
+    damage_marker = snapshots.folder / model.DAMAGED
+    if damage_marker.exists():
+        problems.append(f"the snapshots were damaged, so earlier calls cannot be undone; delete {damage_marker}")
+    if snapshots.failure and monotonic() - snapshots.failed_s < SHOWN_S:
+        problems.append(f"the snapshot process was restarted: {snapshots.failure}; act only if it repeats")
+    return problems
 
 
 async def _build_selection(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
+from urllib.parse import quote
 
 import msgspec
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.core.cluster.halts import BudgetUse
+    from claudebench.core.protection import ProtectionGap
     from claudebench.domains.approvals.model import Question
     from claudebench.domains.halts.halts import HaltInfo
     from claudebench.domains.sessions.model import SessionInfo, SessionTask
@@ -87,6 +89,12 @@ class Attention:
         ]
 
     @property
+    def unprotected(self) -> dict[str, ProtectionGap]:
+        """The gaps in undo and budgets that need action, by the id of their element."""
+        gaps = (gap for gap in self.problems.unprotected if not gap.is_expected)
+        return {f"gap-{gap.feature}-{gap.workspace}-{quote(gap.subject)}": gap for gap in gaps}
+
+    @property
     def own_agents(self) -> list[AgentRow]:
         return [agent for agent in self.agents if member_of(agent.session.instance_id) == self.member]
 
@@ -151,7 +159,9 @@ class Attention:
             yield AttentionItem(session.workspace, id_, f"{names} wait for each other's files")
 
     def _describe_failures(self) -> Iterator[AttentionItem]:
-        """Yield an item for each open circuit, paused worker, failed task, silent agent and failing subscriber."""
+        """Yield the items about things that do not work, such as gaps in protection, open circuits and failed tasks."""
+        for id_, gap in self.unprotected.items():
+            yield AttentionItem(gap.workspace, id_, gap.describe())
         for circuit in self.problems.circuits:
             id_ = f"circuit-{circuit.workspace}-{circuit.circuit}"
             yield AttentionItem(circuit.workspace, id_, f"Calls of {circuit.circuit} are refused")
@@ -189,6 +199,7 @@ async def read_attention(page: PageRequest) -> Attention:
     problems.tasks = [task for task in problems.tasks if task.member == member]
     problems.asking = [task for task in problems.asking if task.member == member]
     problems.unserved = [tasks for tasks in problems.unserved if tasks.member == member]
+    problems.unprotected = [gap for gap in problems.unprotected if gap.concerns(page.identity)]
     if not page.identity.may_change(member=""):  # only the owner and operators can act on these
         problems.circuits = []
         problems.deliveries = []

@@ -141,7 +141,7 @@ def check_undo(installation: Installation) -> Finding:
             problem, _, fix = message.rpartition("; ")
             problems.append(problem)
             fixes.append(fix)
-        return warning("; ".join(problems), "; ".join(fixes))
+        return warning("; ".join(problems), "; ".join(dict.fromkeys(fixes)))
     used = f"{status['bytes'] / MB:,.1f} of at most {status['bytesMax'] / MB:,.0f} MB in {status['folder']}"
     return ok(f"{'on' if status['isOn'] else 'off'}; {used}, kept for {count_noun(status['days'], 'day')}")
 

@@ -180,6 +180,11 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
 def _describe_failures(attention: Attention, *, is_past: bool) -> Iterator[str]:
     """Yield a clause for each kind of failure, such as "2 workers are paused"."""
     problems = attention.problems
+    gaps = Counter(gap.feature for gap in attention.unprotected.values())
+    if checkouts := gaps["undo"]:
+        yield f"{count_noun(checkouts, 'checkout')} {_to_be(checkouts, is_past=is_past)} not protected"
+    if uncounted := gaps["budget"]:
+        yield f"the budget {'could not' if is_past else 'cannot'} stop {count_noun(uncounted, 'agent')}"
     if circuits := len(problems.circuits):
         yield f"{count_noun(circuits, 'circuit')} {_to_be(circuits, is_past=is_past)} open"
     if pauses := len(problems.pauses):
