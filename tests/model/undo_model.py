@@ -143,7 +143,13 @@ class SharedCheckout:
             call = ModelCall(agent)
             path = self.random.choice(PATHS)
             if self.random.random() < 0.5:
-                start = CallStart(workspace="w", agent=agent, summary="", directories=(str(self.root),))
+                start = CallStart(
+                    workspace="w",
+                    agent=agent,
+                    summary="",
+                    directories=(str(self.root),),
+                    written_globs=(f"{self.root}/**",),
+                )
                 commands = [each for each in self.open if not each.reserved]
                 if commands and self.random.random() < 0.8:  # most are alone, so that they can be undone
                     continue

@@ -6,6 +6,11 @@ import math
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypeVar
 
+from msgspec.structs import asdict, replace
+
+from claudebench.guard.engine import Guard
+from claudebench.guard.model import ToolCall
+from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.undo.journal import Journal
 from claudebench.undo.model import CallStart, UndoLimits, UndoSelection
 from claudebench.undo.requests import UndoRequests
@@ -41,15 +46,23 @@ class LocalSnapshots:
             self.journal.commit()
             return end.value  # type: ignore[no-any-return]
 
-    def begin(self, checkout: Path, agent: str = "ada") -> None:
-        """Begin a shell command, whose token is the name of its agent."""
-        start = CallStart(workspace="w", agent=agent, summary="", directories=(str(checkout),), runs_git=True)
+    def begin(self, checkout: Path, agent: str = "ada", command: str = "") -> None:
+        """Begin a shell command, whose token is the name of its agent. Without `command`, all changes are its own."""
+        start = CallStart(workspace="w", agent=agent, summary=command)
+        if command:
+            call = ToolCall("Bash", {"command": command}, cwd=str(checkout), home="/home/dev", root=str(checkout))
+            effects = Guard(builtin_rules()).decide(call).effects
+            assert effects
+            assert effects.writes
+            start = replace(start, discarded=effects.discarded, **asdict(effects.writes))
+        else:
+            start = replace(start, directories=(str(checkout),), runs_git=True, written_globs=(f"{checkout}/**",))
         assert not self.run(self.requests.begin(agent, start, math.inf)).problem
 
     @contextmanager
-    def calling(self, checkout: Path, agent: str = "ada") -> Iterator[None]:
+    def calling(self, checkout: Path, agent: str = "ada", command: str = "") -> Iterator[None]:
         """Let a block count as a shell command."""
-        self.begin(checkout, agent)
+        self.begin(checkout, agent, command)
         yield
         self.run(self.requests.end(agent))
 

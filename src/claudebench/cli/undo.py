@@ -33,8 +33,8 @@ TARGET_HELP = "A call (c-41), an agent (claude-1) or a task (t-17)."
 undo = GroupWithDefault("undo", default="apply", epilog=example("claudebench undo t-17 --only src/app.py"))
 undo.help = """Undo what a call, an agent or a task did to your files.
 
-`claudebench undo` lists the latest calls. `claudebench undo TARGET [--only PATH] [--yes]` shows what would change, and
-asks for confirmation. Later changes by others are kept. Needs the operator token."""
+`claudebench undo [--only PATH]` lists the latest changes. `claudebench undo TARGET [--only PATH] [--yes]` shows what
+would change, and asks for confirmation. Changes by others are kept. Needs the operator token."""
 
 
 @undo.command(epilog=example("claudebench undo c-41"))
@@ -50,9 +50,9 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
     from claudebench.client.generated.types import UndoPlan
 
     if not target or target == "list":
-        if only or yes:
+        if yes:
             raise SettingsError("name the call, the agent or the task to undo; `claudebench undo` lists them")
-        _list_calls(client, json=json)
+        _list_calls(client, only, json=json)
         return 0
     calls = _find_calls(client, target)
     paths = _to_snapshot_paths(only, calls)
@@ -62,10 +62,18 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
         _print_preview(preview, target)
 
     is_confirmed = yes
-    if preview.files and not yes and not json:
-        is_confirmed = _confirm(preview.files)
+    with_unsure = False
+    if not yes and not json:
+        # Plan before asking, so that the answer covers no file that changes while the question is open.
+        complete = None if only else _preview_with_unsure(client, target, preview)
+        is_confirmed = not preview.files or _confirm(preview.files)
+        if complete and is_confirmed and _confirm_unsure(preview):
+            preview = complete
+            with_unsure = True
     if preview.files and is_confirmed:
-        reply = client.call("undo.apply", fingerprint=preview.fingerprint, target=target, only=paths)
+        reply = client.call(
+            "undo.apply", fingerprint=preview.fingerprint, target=target, only=paths, withUnsure=with_unsure
+        )
 
     result = convert(reply, UndoPlan)
     # The server reports a failed write as a `skip` that was not in the preview.
@@ -124,13 +132,13 @@ def forget(client: TerminalClient, path: Path, yes: bool, save_again: bool, json
         output.print_text(f"nothing of {shown_path} is saved")
 
 
-def _list_calls(client: TerminalClient, *, json: bool) -> None:
+def _list_calls(client: TerminalClient, only: tuple[Path, ...], *, json: bool) -> None:
     """Print the latest calls that can be undone, and a note if there are none or undo is unavailable."""
     from msgspec import convert
 
     from claudebench.client.generated.types import SavedCalls
 
-    reply = client.call("undo.list", allWorkspaces=not client.workspace)
+    reply = client.call("undo.list", allWorkspaces=not client.workspace, only=[str(_resolve(path)) for path in only])
     if json:
         output.print_json(reply)
         return
@@ -142,9 +150,13 @@ def _list_calls(client: TerminalClient, *, json: bool) -> None:
         output.print_note("there is no undo for your checkouts with a server on another machine")
     elif not status["isOn"]:
         output.print_note('undo is off, so nothing new is saved; set undo = "on", and type: claudebench restart')
+    elif only and not rows:
+        output.print_note("no change of this path is saved")
     elif not rows:
         place = "this repository" if client.workspace else "any checkout"
         output.print_note(f"there is nothing to undo in {place}; to revert a landed task: claudebench review reject")
+    elif not only and sys.stdout.isatty():
+        output.print_note("To list every change of a file, including your own: claudebench undo --only PATH")
 
 
 def _format_row(call: SavedCall) -> tuple[str, ...]:
@@ -240,7 +252,11 @@ def _print_preview(plan: UndoPlan, target: str) -> None:
     if skipped_steps:
         path = str(checkout / skipped_steps[0].path).removeprefix(f"{working_dir}/")
         output.print_note(f"To see what is skipped: claudebench undo show {target} {shlex.quote(format_cell(path))}")
-    if not plan.files:
+    unsure_steps = [step for step in plan.steps if step.action == "unsure"]
+    if unsure_steps:
+        path = shlex.quote(format_cell(str(checkout / unsure_steps[0].path).removeprefix(f"{working_dir}/")))
+        output.print_note(f"Unsure files are kept. To revert one: claudebench undo {target} --only {path}")
+    elif not plan.files:
         output.print_text("Nothing can be undone." if plan.steps else "Nothing is left to undo.")
 
 
@@ -267,6 +283,24 @@ def _print_steps(steps: list[UndoStep]) -> None:
     for (action, detail), paths in paths_by_outcome.items():
         line = f"{action:<8} {', '.join(paths):<{path_width}}  {detail}"
         output.print_text(format_cell(line.rstrip()))
+
+
+def _preview_with_unsure(client: TerminalClient, target: str, preview: UndoPlan) -> UndoPlan | None:
+    """Return the plan that also reverts the unsure changes. Return None if it adds nothing or nobody can be asked."""
+    from msgspec import convert
+
+    from claudebench.client.generated.types import UndoPlan
+
+    if not sys.stdin.isatty() or all(step.action != "unsure" for step in preview.steps):
+        return None
+    complete = convert(client.call("undo.preview", target=target, withUnsure=True), UndoPlan)
+    return complete if complete.fingerprint != preview.fingerprint else None
+
+
+def _confirm_unsure(preview: UndoPlan) -> bool:
+    files = sum(max(step.files, 1) for step in preview.steps if step.action == "unsure")
+    verb = "Also revert" if preview.files else "Revert"
+    return click.confirm(f"{verb} {count_noun(files, 'unsure file')}?", err=True)
 
 
 def _confirm(files: int) -> bool:

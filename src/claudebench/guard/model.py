@@ -110,6 +110,10 @@ class CallWrites(msgspec.Struct, frozen=True):
     files: tuple[str, ...] = ()
     directories: tuple[str, ...] = ()  # in which its commands run, or globs that they change; links are not resolved
     runs_git: bool = False
+    written_globs: tuple[str, ...] = ()  # the paths that it is known to create, change or delete
+    edited_globs: tuple[str, ...] = ()  # the same, but only for paths that exist already
+    runs_formatter: bool = False
+    goes_on: bool = False  # it leaves a command running in the background
 
 
 class SharedEffects(msgspec.Struct, frozen=True):

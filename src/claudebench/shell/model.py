@@ -80,6 +80,7 @@ class ShellScript(msgspec.Struct, frozen=True, gc=False):
     uncertain: tuple[str, ...] = ()  # reasons why the commands may be incomplete or wrong
     unchecked: tuple[str, ...] = ()  # parts that run and were not read, such as the code for `julia`
     is_partial: bool = False  # a limit has ended the work before all commands were read; also uncertain
+    has_background_job: bool = False  # as in `command &`
 
 
 class WrittenFile(msgspec.Struct):

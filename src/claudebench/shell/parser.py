@@ -82,7 +82,9 @@ _parse_cached = lru_cache(maxsize=CACHED_LINES_MAX)(_parse)
 def _script_of(state: ParseState) -> ShellScript:
     """Build the result. A reason in `state.uncertain` maps to True if a limit left commands unread."""
     is_partial = any(state.uncertain.values())
-    return ShellScript(tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked), is_partial)
+    return ShellScript(
+        tuple(state.commands), tuple(state.uncertain), tuple(state.unchecked), is_partial, state.has_background_job
+    )
 
 
 def _visit_to_end(visitor: Visitor, visit: Callable[[], object]) -> None:

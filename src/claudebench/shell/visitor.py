@@ -72,6 +72,7 @@ class ParseState(msgspec.Struct):
     variables_with_attributes: set[str] = set()  # readonly, integer and the like: an assignment may fail or convert
     active_calls: list[tuple[int, tuple[VariableValue, ...]]] = []  # id of the body, arguments
     call_stack: list[str] = []
+    has_background_job: bool = False
     depth: int = 0
     files: dict[str, WrittenFile] = {}  # by name, see `written_files`
     active_scripts: list[tuple[str, ...]] = []  # see `follow_written_script`

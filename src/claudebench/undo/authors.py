@@ -4,8 +4,8 @@ A call counts as running from the end of the scan before it to the end of the sc
 the call that names the file, or else to the agent whose shell command runs in that checkout. If there is no such call,
 the user or a background command made the change.
 
-The author is unclear if several agents qualify. It is also unclear until the call reports its end, because the call may
-have been refused.
+The author is unclear if several agents qualify, or if nothing but the timing points to the call (`evidence.py`). It is
+also unclear until the call reports its end, because the call may have been refused.
 
 The *journal* is the SQLite database of saved file versions and changes. A *root* is the top directory of a checkout, or
 a git directory.
@@ -16,20 +16,26 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.repository import find_git_directory
+from claudebench.undo.evidence import CallEvidence, PathGlobs, resolve_globs
 from claudebench.undo.history import HEAD
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.model import CallStart  # noqa: TC001 - a saved call is decoded by these types
+from claudebench.undo.outside_changes import OutsideChanges
 
 if TYPE_CHECKING:
-    from claudebench.undo.journal import FileVersion, Journal
+    from collections.abc import Iterator
+
+    from claudebench.undo.journal import FileVersion, Journal, SavedChange
 
 ROOTS_MAX = 8  # checkouts scanned for one call
-OUTSIDE = "outside of any call"
+_PREVIOUS_AUTHOR = """SELECT agent, is_sure FROM changes JOIN authors ON change = changes.id
+    JOIN calls ON call = calls.id WHERE path = ? AND change < ? ORDER BY change DESC LIMIT 1"""
 _FROM_FIRST_WILDCARD = re.compile(r"/[^/]*(\*(?!\])|\?(?!\])|\[[^\]]{2}).*", re.DOTALL)
 _ESCAPED_CHARACTER = re.compile(r"\[(.)\]")  # in a glob, `[*]` is a literal star
 
@@ -39,7 +45,7 @@ class AuthorEvidence(IntEnum):
 
     NONE = 0
     RUNS_IN_CHECKOUT = 1
-    COMMAND_MATCHES = 2  # the command deletes this path, or it runs git and the file belongs to git
+    COMMAND_MATCHES = 2  # the command is known to change this path, or it runs git and the file belongs to git
     NAMES_FILE = 3
 
 
@@ -50,7 +56,7 @@ class AuthorRank(NamedTuple):
     tie_breaker: int = 0
 
 
-@dataclass(slots=True)
+@dataclass
 class RunningCall:
     """A tool call that has begun and not yet ended, with the places that it can change.
 
@@ -63,6 +69,9 @@ class RunningCall:
     discarded: list[bytes]  # the call deletes or reverts files at or below these paths
     id: int = 0
     is_sure: bool = True  # False if the scan before it was late, so the user's earlier changes may look like the call's
+    # The globs of `start`, with their symbolic links resolved before the call could change them.
+    written_globs: set[bytes] = field(default_factory=set)
+    edited_globs: set[bytes] = field(default_factory=set)
 
     @classmethod
     def locate(cls, start: CallStart, known_roots: set[bytes]) -> RunningCall:
@@ -83,7 +92,10 @@ class RunningCall:
             return cls(start, files, trees=[], discarded=[])
         if start.runs_git:
             trees = _with_git_directories(trees)
-        return cls(start, files, trees, [os.fsencode(path) for path in discarded])
+        call = cls(start, files, trees, [os.fsencode(path) for path in discarded])
+        call.written_globs = resolve_globs(start.written_globs)
+        call.edited_globs = resolve_globs(start.edited_globs)
+        return call
 
     @property
     def roots(self) -> list[bytes]:
@@ -91,6 +103,31 @@ class RunningCall:
         if self.trees:
             return self.trees
         return list(dict.fromkeys(self.files.values()))[:ROOTS_MAX]
+
+    @cached_property
+    def _written(self) -> PathGlobs:
+        return PathGlobs(self.written_globs)
+
+    @cached_property
+    def _edited(self) -> PathGlobs:
+        return PathGlobs(self.edited_globs)
+
+    def discards(self, path: bytes) -> bool:
+        """Return whether the call names a path, or deletes or reverts a directory that contains it."""
+        return path in self.files or any(is_within(path, discarded) for discarded in self.discarded)
+
+    def expects(self, path: bytes, old: FileVersion, new: FileVersion) -> bool:
+        """Return whether the call's words announce a change of `path` from `old` to `new`."""
+        if path in self.files or self._written.match(path):
+            return True
+        if old != ABSENT and self._edited.match(path):
+            return True
+        return new == ABSENT and self.discards(path)
+
+    def follows_own_edit(self, journal: Journal, change: SavedChange) -> bool:
+        """Return whether the previous change of the same file was certainly made by this call's session."""
+        agent, is_sure = journal.run(_PREVIOUS_AUTHOR, (change.path, change.id)).fetchone() or ("", False)
+        return bool(is_sure) and session_of_agent(agent) == session_of_agent(self.start.agent)
 
     def rank(self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool) -> AuthorRank:
         """Rate the evidence that this call changed `path` from `old` to `new`."""
@@ -107,7 +144,7 @@ class RunningCall:
             command_matches = self.start.runs_git
             tie_breaker = 0
         else:
-            command_matches = new == ABSENT and any(is_within(path, discarded) for discarded in self.discarded)
+            command_matches = self.expects(path, old, new)
             tie_breaker = longest_root  # if checkouts are nested, the call in the innermost one wins
         evidence = AuthorEvidence.COMMAND_MATCHES if command_matches else AuthorEvidence.RUNS_IN_CHECKOUT
         return AuthorRank(evidence, tie_breaker)
@@ -153,21 +190,17 @@ def find_checkout(directory: str, known_roots: set[bytes]) -> bytes:
 class ChangeAuthors:
     """Attributes the changes that the scanner finds to running calls, and records them in the journal.
 
-    Changes that no running call can have made go to a placeholder call, so that they can be undone too.
+    Changes that no running call can have made go to `outside`, so that they can be undone too.
     """
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self.running: dict[str, RunningCall] = {}  # by the server's token, oldest first
-        self._placeholder_id = 0  # 0 until a change needs the placeholder call
-        self._workspace = ""  # the placeholder call's workspace
-        self._roots = [b""]  # the placeholder call's roots
+        self.outside = OutsideChanges(journal)
 
     def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
-        """Assign further unattributed changes to a new placeholder call with this workspace and these roots."""
-        self._placeholder_id = 0
-        self._workspace = workspace
-        self._roots = roots
+        """Record further unattributed changes in these roots under `workspace`, apart from the earlier ones."""
+        self.outside.begin_scan(workspace, roots)
 
     def record(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
         """Write a change and its possible authors to the journal."""
@@ -178,33 +211,29 @@ class ChangeAuthors:
         if is_history and not is_deleted and (b"/objects/" in path or path.endswith(b"/index")):
             return  # an undo never reverts these writes, and they would fill the journal
 
-        calls, evidence = self._find_likely_authors(path, old, new, is_history=is_history)
+        calls = self._find_likely_authors(path, old, new, is_history=is_history)
         if calls:
             # Only a deletion that the call announced is certain now. Other changes wait for `confirm`.
-            is_sure = is_deleted and not is_history and evidence >= AuthorEvidence.COMMAND_MATCHES
-            authors = {call.id: is_sure for call in calls}
+            authors = {call.id: is_deleted and not is_history and call.discards(path) for call in calls}
         else:
-            if not self._placeholder_id:
-                self._placeholder_id = self._journal.add_call(
-                    self._workspace, agent="", summary=OUTSIDE, roots=self._roots, running=None
-                )
-            authors = {self._placeholder_id: True}
+            authors = {self.outside.open_row(path): is_history}
         self._journal.add_change(path, old, new, authors, is_history=is_history)
 
-        # `claudebench undo` lists neither git's routine writes nor the user's edits, but it does list deleted files.
+        # `claudebench undo` does not list git's routine writes.
         affects_whole_repository = is_dot_git or (is_deleted and HEAD.search(path))
-        is_deleted_file = is_deleted and not old.is_directory
-        is_notable_change = not is_history and (bool(calls) or is_deleted_file)
-        if affects_whole_repository or is_notable_change:
+        if affects_whole_repository or (calls and not is_history):
             for call_id in authors:
                 self._journal.update_call(call_id, is_listed=True)
+        elif not is_history:
+            self.outside.list_if_notable(path, old, new)
 
     def _find_likely_authors(
         self, path: bytes, old: FileVersion, new: FileVersion, *, is_history: bool
-    ) -> tuple[list[RunningCall], AuthorEvidence]:
-        """Return one call for each agent with the highest rank for a change, and the evidence behind that rank.
+    ) -> list[RunningCall]:
+        """Return one call for each agent with the highest rank for a change.
 
-        If several of an agent's calls can have made the change, the latest one is chosen.
+        If several of an agent's calls can have made the change, the latest that announces it is chosen, or else
+        the latest.
         `is_history` says that the path is a `.git` directory or is inside one.
         """
         candidates = []
@@ -213,25 +242,39 @@ class ChangeAuthors:
             if rank.evidence != AuthorEvidence.NONE:
                 candidates.append((call, rank))
         if not candidates:
-            return [], AuthorEvidence.NONE
+            return []
         best_rank = max(rank for _, rank in candidates)
         best_agents = {call.start.agent for call, rank in candidates if rank == best_rank}
+        candidates.sort(key=lambda candidate: candidate[1].evidence >= AuthorEvidence.COMMAND_MATCHES)
         latest_by_agent = {call.start.agent: call for call, _ in candidates if call.start.agent in best_agents}
-        return list(latest_by_agent.values()), best_rank.evidence
+        return list(latest_by_agent.values())
 
-    def confirm(self, call: RunningCall, since_s: float) -> None:
-        """Mark an ended call as the certain author of its changes.
+    def confirm(self, call: RunningCall, since_s: float) -> Iterator[None]:
+        """Mark an ended call as the certain author of the changes for which there is evidence.
 
         If `since_s` is not 0, the call only started to run at that Unix time, for example after a permission dialog.
         Earlier changes are then no longer attributed to it.
         """
         changes = self._journal.list_changes([call.id], with_undone=True)
         changed_paths = {change.path for change in changes}
+        timely_changes = []
         for change in changes:
             if since_s and _was_changed_before(change.path, since_s, changed_paths):
-                self._journal.run("DELETE FROM authors WHERE call = ? AND change = ?", (call.id, change.id))
+                self._move_outside(call, change)
             elif call.is_sure or change.path in call.files:
-                self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (call.id, change.id))
+                timely_changes.append(change)
+        if not timely_changes:
+            return
+        if call.is_sure:
+            self._journal.run("REPLACE INTO confirmed_calls VALUES (?)", (call.id,))
+        yield from CallEvidence(self._journal, call, timely_changes).mark_certain()
+
+    def _move_outside(self, call: RunningCall, change: SavedChange) -> None:
+        """Take a change away from a call. Without another possible author, it becomes a change outside of any call."""
+        self._journal.run("DELETE FROM authors WHERE call = ? AND change = ?", (call.id, change.id))
+        if not self._journal.read_value("SELECT 1 FROM authors WHERE change = ?", change.id):
+            row = self.outside.open_row(change.path)
+            self._journal.run("INSERT INTO authors VALUES (?, ?, ?)", (row, change.id, change.is_history))
 
 
 def _was_changed_before(path: bytes, since_s: float, changed_paths: set[bytes]) -> bool:

@@ -3,6 +3,7 @@
 - `files`: the last seen version of each path. Paths are absolute, so checkouts can be nested.
 - `changes`: each change of a path, with its old and new version. `undone_by` is the change that reverted it.
 - `calls` and `authors`: the tool calls and undos, and which of them may have made each change.
+- `confirmed_calls`: the calls that are known to have been running when their changes happened.
 - `contents`: compressed file contents, by their git blob id.
 
 A large file is kept by a hard link instead of a copy. The link survives the file's deletion, but not a write in place.
@@ -60,6 +61,7 @@ CREATE TABLE IF NOT EXISTS authors (
     PRIMARY KEY (call, change)
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
+CREATE TABLE IF NOT EXISTS confirmed_calls (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
 """
 # The old contents that may be dropped to save space, by path and oldest first. It excludes current contents, and both
 # sides of the changes that are most likely to be undone: a deletion, or a cut to less than half the size.

@@ -33,7 +33,7 @@ class UndoLimits(msgspec.Struct, frozen=True):
 
 
 class CallStart(msgspec.Struct, frozen=True, kw_only=True):
-    """A tool call that is about to run. All paths are absolute. Only `directories` can have symbolic links."""
+    """A tool call that is about to run. All paths are absolute. `files` and `discarded` have no symbolic links."""
 
     workspace: str
     agent: str  # the instance id
@@ -42,6 +42,10 @@ class CallStart(msgspec.Struct, frozen=True, kw_only=True):
     directories: tuple[str, ...] = ()  # the working directories of its shell commands
     discarded: tuple[tuple[str, str], ...] = ()  # (glob, kind) of the files that it deletes or reverts: `SharedEffects`
     runs_git: bool = False
+    written_globs: tuple[str, ...] = ()  # the paths that it is known to create, change or delete
+    edited_globs: tuple[str, ...] = ()  # the same, but only for paths that exist already
+    runs_formatter: bool = False
+    goes_on: bool = False  # it leaves a command running in the background
 
 
 class CallSnapshot(msgspec.Struct, frozen=True):
@@ -121,6 +125,7 @@ class UndoSelection(msgspec.Struct, frozen=True):
     target: str  # a call, an agent or a task
     only: tuple[str, ...] = ()  # limits the undo to these files or directories
     leased: dict[str, str] = {}  # absolute path -> the session that holds the file's lease
+    with_unsure: bool = False  # also revert the changes that somebody else may have made
 
 
 class UndoDiff(msgspec.Struct, rename="camel"):

@@ -103,6 +103,7 @@ class UndoPlanner:
         self._scanner = scanner
         self._calls = calls
         self._lease_holders = selection.leased
+        self._with_unsure = selection.with_unsure
         self._steps: dict[bytes, FileStep] = {}
         self._unsure_steps: list[FileStep] = []  # for paths that also have a step in `_steps`
         self.cancelled: list[SavedChange] = []
@@ -222,11 +223,18 @@ class UndoPlanner:
         unsure = [change for change in changes if change.is_unclear]
         if not unsure:
             return self._plan_file(path, changes, risk)
-        doubt = self._describe_doubt(unsure[0])
-        if self.only:
-            return self._plan_file(path, changes, risk or doubt)
+        remark = self._describe_doubt(unsure[0])
+        # Restoring a deleted or emptied file destroys nothing, whoever has erased it.
+        unsure = [change for change in unsure if not self._erases(change)]
+        if not unsure or self.only or self._with_unsure:
+            step = self._plan_file(path, changes, risk)
+            if step and not step.detail:
+                step.detail = remark
+            return step
 
-        certain = [change for change in changes if not change.is_unclear]
+        doubt = self._describe_doubt(unsure[0])
+        kept_ids = {change.id for change in unsure}
+        certain = [change for change in changes if change.id not in kept_ids]
         step = self._plan_file(path, certain, risk) if certain else None
         if step and step.writes:
             if step.action == "merge":
@@ -241,11 +249,20 @@ class UndoPlanner:
             step.detail = doubt
         return step
 
+    def _erases(self, change: SavedChange) -> bool:
+        """Return whether a change has deleted or emptied a path that existed."""
+        is_emptied = change.new.content != change.old.content and self._journal.read(change.new) == b""
+        return change.old != ABSENT and (change.new == ABSENT or is_emptied)
+
     def _describe_doubt(self, change: SavedChange) -> str:
         """Explain to the user why the author of a change is uncertain."""
         summary = self._journal.read_value("SELECT summary FROM calls WHERE id = ?", change.call)
-        command = shorten(summary, COMMAND_CHARACTERS_MAX, placeholder=" ...")
-        return f"changed while `{command}` ran; you or another program may have written it"
+        when = summary  # the summary of a row without an agent states when its changes happened
+        if self._calls[change.call].agent or summary.startswith("undo "):
+            when = f"while `{shorten(summary, COMMAND_CHARACTERS_MAX, placeholder=' ...')}` ran"
+        if self._erases(change):
+            return f"deleted {when}" if change.new == ABSENT else f"emptied {when}"
+        return f"changed {when}; you or another program may have written it"
 
     def _plan_file(self, path: bytes, changes: list[SavedChange], risk: str) -> FileStep | None:
         """Return the step that reverts a path's changes, or None if the path already has the resulting version.

@@ -28,11 +28,12 @@ from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlann
 from claudebench.undo.scanner import Scanner
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Generator, Iterator, Sequence
 
     from claudebench.undo.journal import FileVersion, Journal, SavedChange
 
 PATHS_MAX = 20  # paths listed for each call
+OUTSIDE_ROWS_MAX = 5  # in one list, so that the user's own work does not hide the agents' calls
 DIFF_BYTES_MAX = 1_000_000
 DIFF_LINES_MAX = 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
@@ -66,6 +67,11 @@ class JournalCallRow(NamedTuple):
     def checkout(self) -> bytes:
         """The call's main checkout, which is its first root."""
         return self.roots.partition(b"\0")[0]
+
+    @property
+    def is_outside(self) -> bool:
+        """Whether the row holds changes outside of any call, and is neither a tool call nor an undo."""
+        return not self.agent and not self.summary.startswith("undo ")
 
 
 _SELECT_CALLS = f"SELECT {', '.join(JournalCallRow._fields)} FROM calls"
@@ -161,7 +167,7 @@ class UndoRequests:
         return ""
 
     def end(
-        self, token: str, *, has_run: bool = True, is_late: bool = False, since_s: float = 0
+        self, token: str, *, has_run: bool = True, is_late: bool = False, since_s: float = 0, goes_on: bool = False
     ) -> Generator[None, None, model.EndedCall | None]:
         """End a running call and record its changes. Return None if it is unknown or changed nothing worth listing.
 
@@ -170,6 +176,7 @@ class UndoRequests:
             has_run: False if the call was refused or is still waiting for approval.
             is_late: the call may have ended long ago. Its changes stay unclear, as the user may have made them since.
             since_s: the Unix time at which the call started to run, if it had to wait for the user first.
+            goes_on: the agent has moved the command to the background.
         """
         call = self._authors.running.pop(token, None)
         if call is None:
@@ -180,7 +187,9 @@ class UndoRequests:
         del self._authors.running[token]
         if not is_late:
             # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
-            self._authors.confirm(call, since_s if has_run else time())
+            yield from self._authors.confirm(call, since_s if has_run else time())
+        if has_run and (goes_on or call.start.goes_on):
+            self._authors.outside.add_background(call.start, call.trees)
         self._journal.update_call(call.id, running=None)
 
         stale_roots = [root for root in call.trees if self._scanner.watcher.is_full_scan_due(root)]
@@ -219,22 +228,27 @@ class UndoRequests:
         return model.EndedCall(f"c-{call.id}", file_count, describe_loss(self._journal, call, changes))
 
     def is_own_work(self, start: model.CallStart, committed: dict[str, str]) -> bool:
-        """Return whether all uncommitted changes in some files are saved, and certainly made by the call's session.
+        """Return whether all uncommitted changes in some files are saved, and made by the call's session.
+
+        A committed file needs a certain author. For any other file, it is enough that the session's command was
+        running: no command names its build output, and a wrongly deleted file is reported and can be restored.
 
         `committed` maps each file's path to its blob id in the last commit, or to '' for a file that is not in it.
         """
         deletions = self._journal.run("SELECT old_content FROM changes WHERE new_mode = 0")
         deleted_contents = {content for (content,) in deletions}
-        authors_since = """SELECT workspace, agent, is_sure FROM changes
+        authors_since = """SELECT workspace, agent, is_sure, call IN confirmed_calls FROM changes
             JOIN authors ON change = changes.id JOIN calls ON call = calls.id WHERE path = ? AND change >= ?"""
         for name, blob in committed.items():
             path = os.fsencode(name)
             first_change = self._find_first_uncommitted_change(path, blob, deleted_contents)
             if not first_change or not self._journal.get(path).version.is_copied:
                 return False
-            for workspace, agent, is_sure in self._journal.run(authors_since, (path, first_change)).fetchall():
+            authors = self._journal.run(authors_since, (path, first_change)).fetchall()
+            for workspace, agent, is_sure, was_running in authors:
+                is_author = is_sure or (was_running and not blob)
                 is_same_session = session_of_agent(agent) == session_of_agent(start.agent)
-                if not (is_sure and is_same_session and workspace == start.workspace):
+                if not (is_author and is_same_session and workspace == start.workspace):
                     return False
         return True
 
@@ -253,25 +267,56 @@ class UndoRequests:
         """Record that a call, such as `c-41`, was made for a task."""
         self._journal.update_call(int(call.removeprefix("c-")), task=task)
 
-    def list_calls(self, workspace: str, target: str, limit: int) -> Generator[None, None, model.SavedCalls]:
-        """List the latest calls of a workspace ('' for all), or of a target in it."""
-        # A call that the user interrupted may not have reported its end, so first look for the running calls' changes.
-        until_s = monotonic() + model.WAIT_S
-        for call in list(self._authors.running.values()):
-            for _ in self._scan_for(call):
-                if monotonic() >= until_s:
-                    break
-                yield
+    def list_calls(
+        self, workspace: str, target: str, limit: int, only: Sequence[str] = ()
+    ) -> Generator[None, None, model.SavedCalls]:
+        """List the latest calls of a workspace ('' for all), or of a target in it.
 
-        query = f"{_SELECT_CALLS} WHERE is_listed AND {_MATCHES_TARGET} ORDER BY id DESC"
+        With `only`, list all that changed these absolute paths, including the user's own saves.
+        """
+        until_s = monotonic() + model.WAIT_S
+        for _ in self._scan_before_listing(workspace, target):
+            if monotonic() >= until_s:
+                break
+            yield
+
+        is_eligible = "(is_listed OR 'c-' || id = :target)"
+        if only:
+            is_eligible = f"id IN ({', '.join(map(str, self._find_calls_that_changed(only)))})"
+        query = f"{_SELECT_CALLS} WHERE {is_eligible} AND {_MATCHES_TARGET} ORDER BY id DESC"
         rows: list[JournalCallRow] = []
         with closing(self._journal.run(query, {"workspace": workspace, "target": target})) as cursor:
             for row in map(JournalCallRow._make, cursor):
                 if len(rows) == limit:
                     break
+                if row.is_outside and not only and sum(listed.is_outside for listed in rows) == OUTSIDE_ROWS_MAX:
+                    continue
                 if target or self._can_be_undone(row):
                     rows.append(row)
         return model.SavedCalls([self._describe_call(row) for row in rows])
+
+    def _scan_before_listing(self, workspace: str, target: str) -> Iterator[None]:
+        """Find the changes that no hook has announced: those of interrupted calls, and those since the last call."""
+        for call in list(self._authors.running.values()):
+            yield from self._scan_for(call)
+        if target:  # changes outside of calls belong to no agent or task
+            return
+        # A restarted process knows the workspace of a checkout only from the saved calls.
+        saved = self._journal.run("SELECT roots, workspace FROM calls GROUP BY roots, workspace ORDER BY max(id)")
+        workspaces = {roots.partition(b"\0")[0]: name for roots, name in saved} | self._authors.outside.workspaces
+        for root, name in workspaces.items():
+            if workspace in ("", name) and root in self._scanner.roots and os.path.isdir(root):
+                yield from self._scan(name, [root])
+
+    def _find_calls_that_changed(self, names: Sequence[str]) -> set[int]:
+        """Return the calls that have changed something at or below these absolute paths."""
+        query = """SELECT DISTINCT call FROM changes JOIN authors ON change = id
+            WHERE NOT is_history AND (path = ? OR path > ? AND path < ?)"""
+        calls: set[int] = set()
+        for path in map(os.fsencode, names):
+            # "0" follows "/" in ASCII, so the range covers all paths below the directory.
+            calls.update(call for (call,) in self._journal.run(query, (path, path + b"/", path + b"0")))
+        return calls
 
     def _can_be_undone(self, call: JournalCallRow) -> bool:
         """Return whether a call's checkout still exists, or the call itself changed it, as by deleting it."""
@@ -391,7 +436,7 @@ class UndoRequests:
     def _select_and_scan(self, selection: model.UndoSelection) -> Generator[None, None, UndoScope]:
         """Find the calls of the selected target, and bring the journal up to date for their checkouts."""
         # An agent's unlisted calls have changed only git's own files, which the user must name with `--only`.
-        is_eligible = "TRUE" if selection.only else "(is_listed OR running NOT NULL)"
+        is_eligible = "TRUE" if selection.only else "(is_listed OR running NOT NULL OR agent = '')"
         query = f"{_SELECT_CALLS} WHERE {is_eligible} AND {_MATCHES_TARGET} ORDER BY id DESC"
         cursor = self._journal.run(query, {"workspace": selection.workspace, "target": selection.target})
         rows = [JournalCallRow(*row) for row in cursor]

@@ -197,8 +197,7 @@ class Snapshots:
     def _end(self, call: OpenCall, **options: float) -> None:
         """Remove a call from the open calls, and start the scan for its changes in the background.
 
-        `options` are `has_run`, `is_late` and `since_s` of `UndoRequests.end`. They decide which changes count as the
-        call's.
+        `options` are those of `UndoRequests.end`. They decide which changes count as the call's.
         """
         owner = (call.start.workspace, call.start.agent)
         calls = self._open_calls[owner]

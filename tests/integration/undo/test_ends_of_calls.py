@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.support.git import git
-from tests.support.undo import Developer, describe_steps, run_shell, undo
+from tests.support.undo import Developer, describe_steps, list_calls, run_shell, undo
 
 from claudebench.errors import Conflict
 from claudebench.testing import eventually
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("event", ["Notification", "Stop", "SessionEnd"])
 async def test_a_refused_call_has_no_changes(agents: RawClient, operator: RawClient, shop: Path, event: str) -> None:
-    """What a user does after refusing calls stays, also in a file that they name. The next call is undone."""
+    """What a user writes after refusing calls stays, also in a file that they name. The next call is undone."""
     gemini = await Developer(agents, shop, "gemini").join()
     for name in ("src/auth.py", "run.sh"):
         await gemini.hook("PreToolUse", tool_name="write_file", tool_input={"file_path": name, "content": ""})
     await gemini.hook("PreToolUse", tool_name="run_shell_command", tool_input={"command": "./tidy"})
     await run_shell(shop, "echo mine >> src/auth.py; rm docs/a.md")
-    call: dict[str, Any] = {"tool_name": "run_shell_command", "tool_input": {"command": "./format"}}
+    call: dict[str, Any] = {"tool_name": "run_shell_command", "tool_input": {"command": "echo formatted >> run.sh"}}
     await gemini.hook("PreToolUse", **call)
     await run_shell(shop, "echo formatted >> run.sh")
     await gemini.hook("PostToolUse", **call)
@@ -35,7 +35,7 @@ async def test_a_refused_call_has_no_changes(agents: RawClient, operator: RawCli
 
     plan = await undo(operator, gemini.name)
 
-    assert describe_steps(plan) == {"src/auth.py": "unsure", "docs/a.md": "unsure", "run.sh": "restore"}
+    assert describe_steps(plan) == {"src/auth.py": "unsure", "docs/a.md": "restore", "run.sh": "restore"}
 
 
 async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: RawClient, shop: Path) -> None:
@@ -53,7 +53,7 @@ async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: 
 
 async def test_changes_during_a_dialog_stay(ada: Developer, operator: RawClient, shop: Path) -> None:
     """A call has only what was changed after the answer, which includes old files in a directory that it has moved."""
-    call: dict[str, Any] = {"tool_name": "Bash", "tool_input": {"command": "./tidy"}}
+    call: dict[str, Any] = {"tool_name": "Bash", "tool_input": {"command": "mv docs old; ./tidy"}}
     await ada.hook("PreToolUse", **call, tool_use_id="asked")
     await ada.hook("PermissionRequest", **call)
     await run_shell(shop, "echo mine > idea.md; rm src/auth.py")
@@ -66,6 +66,8 @@ async def test_changes_during_a_dialog_stay(ada: Developer, operator: RawClient,
 
     names = ("idea.md", "docs/a.md", "src/auth.py", "old")
     assert [(shop / name).exists() for name in names] == [True, True, False, False]
+    (outside,) = await list_calls(operator, only=[str(shop / "src/auth.py")])
+    assert outside["instanceId"] == ""
 
 
 async def test_a_removed_worktree_stays_removed(agents: RawClient, operator: RawClient, shop: Path) -> None:

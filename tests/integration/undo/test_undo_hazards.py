@@ -170,7 +170,7 @@ def test_only_selects_nothing_but_the_calls(snapshots: LocalSnapshots, shop: Pat
         snapshots.preview("ada", "../other")
     assert describe(snapshots.preview("ada", "docs/../.env")) == {".env": "restore"}
     (detail,) = {step.detail for step in snapshots.preview("ada", "..").steps}
-    assert "another program may have" in detail
+    assert "deleted while" in detail
 
 
 def test_rewritten_commits_get_a_name(snapshots: LocalSnapshots, shop: Path) -> None:

@@ -72,4 +72,6 @@ def test_places_of_writes() -> None:
     """An edit changes only its file, whatever the name. A command can change each checkout that it names."""
     assert find_writes("Write", file_path="a.log") == CallWrites(files=("/srv/shop/a.log",))
     assert find_writes("Bash", command="git -C ../b pull") == CallWrites((), ("/srv/b", "/srv/shop"), runs_git=True)
-    assert find_writes("Bash", command="rm -r ../b/docs") == CallWrites((), ("/srv/shop", "/srv/b/docs"))
+    assert find_writes("Bash", command="rm -r ../b/docs") == CallWrites(
+        (), ("/srv/shop", "/srv/b/docs"), written_globs=("/srv/b/docs/**",)
+    )

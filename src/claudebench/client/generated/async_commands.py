@@ -1440,10 +1440,13 @@ class AsyncUndoCommands(AsyncCommandGroup):
     """The commands `undo.*`. Right `operator`: apply, diff, dismiss, forget, list, preview, status."""
 
     async def apply(
-        self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
+        self, fingerprint: str, target: str, *, only: Sequence[str] | None = None, with_unsure: bool | None = None,
+        **options: Unpack[CallOptions],
     ) -> UndoPlan:
         """Revert the changes of a call, an agent or a task, as in the preview. Needs the operator token."""
-        return await self._run("undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only)
+        return await self._run(
+            "undo.apply", UndoPlan, options, fingerprint=fingerprint, target=target, only=only, withUnsure=with_unsure,
+        )
 
     async def diff(self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions]) -> UndoDiff:
         """Return what a call, an agent or a task has changed, oldest first. Needs the operator token."""
@@ -1461,18 +1464,19 @@ class AsyncUndoCommands(AsyncCommandGroup):
 
     async def list(
         self, *, target: str | None = None, limit: int | None = None, all_workspaces: bool | None = None,
-        **options: Unpack[CallOptions],
+        only: Sequence[str] | None = None, **options: Unpack[CallOptions],
     ) -> SavedCalls:
         """List the latest tool calls that have changed a checkout. Needs the operator token."""
         return await self._run(
-            "undo.list", SavedCalls, options, target=target, limit=limit, allWorkspaces=all_workspaces,
+            "undo.list", SavedCalls, options, target=target, limit=limit, allWorkspaces=all_workspaces, only=only,
         )
 
     async def preview(
-        self, target: str, *, only: Sequence[str] | None = None, **options: Unpack[CallOptions],
+        self, target: str, *, only: Sequence[str] | None = None, with_unsure: bool | None = None,
+        **options: Unpack[CallOptions],
     ) -> UndoPlan:
         """Return what `undo.apply` would do with each file. Needs the operator token."""
-        return await self._run("undo.preview", UndoPlan, options, target=target, only=only)
+        return await self._run("undo.preview", UndoPlan, options, target=target, only=only, withUnsure=with_unsure)
 
     async def status(self, **options: Unpack[CallOptions]) -> UndoStatus:
         """Return the size of the snapshots, and what keeps them from being complete. Needs the operator token."""

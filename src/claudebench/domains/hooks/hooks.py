@@ -341,7 +341,9 @@ async def post_tool(  # noqa: PLR0917 - the services
     snapshots: Snapshots,
 ) -> requests.RecordedToolUse:
     """Record that a tool call has ended, and return messages that others sent to the session."""
-    snapshots.end(context.workspace, name_author(request, context), name_call(request), request.ran_ms)
+    snapshots.end(
+        context.workspace, name_author(request, context), name_call(request), request.ran_ms, goes_on=request.goes_on
+    )
     payload = {"tool": request.tool, "toolUseId": request.tool_use_id, "bytes": len(bytes(request.result))}
     if question := await questions.end_call(request.tool_use_id, context):
         await log.append(_origin(context, request), "hook.dialog_allowed", question, _encode(payload))

@@ -31,6 +31,7 @@ SUMMARY_MAX = 300  # characters
 MIN_SEARCH_S = 0.5  # time to search for uncommitted work, even if the snapshot has used up the wait
 ELSEWHERE = CallSnapshot(MissCause.REMOTE.reason)
 IN_SANDBOX = CallSnapshot(MissCause.SANDBOX.reason)
+BACKGROUND_FLAGS = ("run_in_background", "is_background", "background", "detach")  # as the agents name this parameter
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
 
@@ -47,6 +48,11 @@ def name_call(request: PreTool | PostTool) -> str:
     """Return the key that matches the events before and after a call. Gemini and Copilot send no id."""
     params = request.params if isinstance(request.params, dict) else {}
     return request.tool_use_id or f"{request.tool} {params.get('file_path') or params.get('path')}"
+
+
+def _requests_background(params: object) -> bool:
+    """Return whether a shell tool's parameters make it return while its command still runs."""
+    return isinstance(params, dict) and (params.get("mode") == "async" or any(map(params.get, BACKGROUND_FLAGS)))
 
 
 @dataclass(slots=True)
@@ -83,6 +89,9 @@ class CallSaving:
         if is_local and not (call.root or snapshots.pid or names_places):
             return None
         paths = (path.removeprefix(f"{call.root}/") for path in summary.get("paths", ()))
+        written_globs = writes.written_globs
+        if call.worktree:  # nobody else works in the worktree of a worker's agent
+            written_globs = (f"{call.worktree.path}/**", *written_globs)
         start = CallStart(
             workspace=context.workspace,
             agent=name_author(request, context),
@@ -91,6 +100,10 @@ class CallSaving:
             directories=writes.directories,
             discarded=effects.discarded,
             runs_git=writes.runs_git,
+            written_globs=written_globs,
+            edited_globs=writes.edited_globs,
+            runs_formatter=writes.runs_formatter,
+            goes_on=writes.goes_on or _requests_background(call.params),
         )
         worktree = context.identity.worktree
         return cls(request, start, snapshots, is_local, effects, IN_SANDBOX if worktree else ELSEWHERE, worktree)

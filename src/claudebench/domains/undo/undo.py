@@ -52,10 +52,13 @@ class ListSavedCalls(msgspec.Struct, rename="camel", forbid_unknown_fields=True)
     target: Annotated[str, Meta(max_length=200, description="Only this call, or the calls of this agent or task")] = ""
     limit: Annotated[int, Meta(ge=1, le=200, description="Maximum number of calls")] = 20
     all_workspaces: AllWorkspaces = False
+    only: Annotated[
+        list[Path], Meta(max_length=100, description="List all changes of these absolute paths, also outside of calls")
+    ] = field(default_factory=list)
 
 
-class SelectChanges(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A selection of saved changes, as the request of `undo.preview` and `undo.diff`."""
+class SelectChanges(msgspec.Struct, rename="camel", forbid_unknown_fields=True, kw_only=True):
+    """A selection of saved changes, as the request of `undo.diff`."""
 
     target: Target
     only: Annotated[
@@ -64,7 +67,13 @@ class SelectChanges(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     ] = field(default_factory=list)
 
 
-class ApplyUndo(SelectChanges):
+class PreviewUndo(SelectChanges, kw_only=True):
+    """A request to plan an undo (`undo.preview`)."""
+
+    with_unsure: Annotated[bool, Meta(description="Also revert the changes that somebody else may have made")] = False
+
+
+class ApplyUndo(PreviewUndo):
     """A request to apply a previewed undo (`undo.apply`)."""
 
     fingerprint: Annotated[str, Meta(min_length=1, max_length=64, description="The preview's fingerprint")]
@@ -170,12 +179,13 @@ async def list_(request: ListSavedCalls, context: Context, snapshots: Snapshots)
         return model.SavedCalls(calls=[])
     await snapshots.finish_ends()  # wait until the calls that have just ended are recorded
     workspace = "" if request.all_workspaces else context.workspace
-    return cast("model.SavedCalls", await snapshots.request("list_calls", workspace, request.target, request.limit))
+    calls = await snapshots.request("list_calls", workspace, request.target, request.limit, request.only)
+    return cast("model.SavedCalls", calls)
 
 
 @handler("undo.preview", changes=False, right="operator", policy=UNLIMITED)
 async def preview(
-    request: SelectChanges, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
+    request: PreviewUndo, context: Context, snapshots: Snapshots, checkouts: CheckoutFinder
 ) -> model.UndoPlan:
     """Return what `undo.apply` would do with each file. Needs the operator token."""
     selection = await _build_selection(request, context, snapshots, checkouts)
@@ -274,7 +284,8 @@ async def _build_selection(
             if lease.checkout.startswith(f"{checkouts.host}:"):
                 _host, _, root = lease.checkout.partition(":")
                 leased[f"{root}/{lease.path}"] = lease.instance_id
-    return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased)
+    with_unsure = isinstance(request, PreviewUndo) and request.with_unsure
+    return model.UndoSelection(context.workspace, request.target, tuple(request.only), leased, with_unsure)
 
 
 COMMANDS = (list_, preview, apply, dismiss, diff, forget, status)

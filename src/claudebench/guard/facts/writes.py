@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from claudebench.guard.facts.changed_files import FILES_MAX, runs_here
+from claudebench.guard.facts.expected_writes import find_expected_writes, is_formatter
 from claudebench.guard.facts.tools import words_in_tool_name
 from claudebench.guard.model import CallWrites
 from claudebench.shell.model import has_unknown
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand, ShellScript
 
 DIRECTORIES_MAX = 8
+GLOB_CHARACTERS_MAX = 1_024
 _DEVICE = re.compile("/dev/(?!shm)")
 # A wrapper such as `xargs` counts as read-only, because the parser lists the command that it runs separately.
 _READING = frozenset({
@@ -81,6 +84,10 @@ class PossibleWrites:
         self._files: dict[str, None] = {}
         self.directories: dict[str, None] = {}  # relative to the working directory
         self._runs_git = False
+        self._written_globs: dict[str, None] = {}
+        self._edited_globs: dict[str, None] = {}
+        self._runs_formatter = False
+        self._goes_on = False
 
     def add_script(self, script: ShellScript) -> None:
         """Add the directory of each command that may write on this machine, and note whether it is `git` or `gh`.
@@ -89,6 +96,7 @@ class PossibleWrites:
         """
         if script.uncertain or script.unchecked:
             self.directories[""] = None
+        self._goes_on |= script.has_background_job
         for command in script.commands:
             writes_file = False
             for redirect in command.redirects:
@@ -98,6 +106,19 @@ class PossibleWrites:
                 directory = "" if has_unknown(command.directory) else command.directory
                 self.directories[directory] = None
                 self._runs_git |= command.program in ("git", "gh")
+                self._add_expected(command)
+            elif command.program == "find":  # it selects the files for the command after `-exec`
+                self._add_expected(command)
+
+    def _add_expected(self, command: ShellCommand) -> None:
+        self._runs_formatter |= is_formatter(command)
+        for word, can_create in find_expected_writes(command):
+            globs = self._written_globs if can_create else self._edited_globs
+            if len(globs) >= FILES_MAX or not runs_here(command):
+                return
+            glob = self._paths.absolute(word, command.directory)
+            if glob.startswith("/") and len(glob) <= GLOB_CHARACTERS_MAX and not has_unknown(glob):
+                globs[glob] = None
 
     def add_file(self, name: str) -> None:
         """Add a file that a tool writes."""
@@ -115,4 +136,12 @@ class PossibleWrites:
         cwd = self._paths.cwd or "."
         # Resolving links would keep the decision out of the cache.
         directories = {self._paths.absolute(place) if place else cwd: None for place in places}
-        return CallWrites(tuple(self._files | changed.files), tuple(directories), self._runs_git)
+        return CallWrites(
+            tuple(self._files | changed.files),
+            tuple(directories),
+            self._runs_git,
+            written_globs=tuple(self._written_globs),
+            edited_globs=tuple(self._edited_globs),
+            runs_formatter=self._runs_formatter,
+            goes_on=self._goes_on,
+        )

@@ -78,6 +78,7 @@ def visit_pipeline(visitor: Visitor, node: ShellPipeline) -> None:
 
 def visit_background_job(visitor: Visitor, node: BackgroundJob) -> None:
     """Visit `command &` or `coproc command` in a subshell. A coprocess reads input that the line does not show."""
+    visitor.state.has_background_job = True
     with visitor.subshell():
         visitor.scope.background = True
         if node.is_coprocess:

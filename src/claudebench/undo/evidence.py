@@ -1,0 +1,180 @@
+"""Decides whether a change that happened during a tool call is certainly the call's.
+
+The file system does not record who wrote a file, and the user keeps working while an agent's tests run. A change
+therefore needs one of these kinds of evidence:
+
+- The call names the path, or runs a tool that is known to write it.
+- The path is in a new directory that the call names, or in a checkout that the call created.
+- The call runs git, and git already had the new content.
+- The change only reformats the file, and the call runs a formatter or the session has just edited the file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections import Counter
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
+
+from claudebench.machine.commits import CommittedFiles
+from claudebench.undo.journal import ABSENT, is_within
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from claudebench.undo.authors import RunningCall
+    from claudebench.undo.journal import Journal, SavedChange
+
+WILDCARD_GLOBS_MAX = 50  # of one call; each is compared with each change
+FORMATTED_BYTES_MAX = 500_000  # a larger file is not compared word by word
+# Words and operators. Formatters add and remove the other characters.
+_TOKEN = re.compile(rb"""\w+|[^\s\w'",;()\\]""")
+
+
+def resolve_globs(globs: Iterable[str]) -> set[bytes]:
+    """Return absolute globs with their symbolic links resolved. A final link stands for itself and its target."""
+    resolved = set()
+    for glob in globs:
+        path = glob.removesuffix("/**")
+        directory, name = os.path.split(path)
+        resolved.add(os.path.join(os.path.realpath(directory), name) + glob[len(path) :])
+        if path == glob:
+            resolved.add(os.path.realpath(path))
+    return set(map(os.fsencode, resolved))
+
+
+class PathGlobs:
+    """Matches absolute paths. `*` stays within one name, and `**` stands for any number of names."""
+
+    def __init__(self, globs: set[bytes]) -> None:
+        # Each glob also counts literally, because `app/[id]/page.tsx` is a usual file name.
+        self._literals = globs
+        self._trees = tuple(glob.removesuffix(b"**") for glob in globs if glob.endswith(b"/**"))
+        with_wildcards = sorted(glob for glob in globs if re.search(rb"[*?\[]", glob.removesuffix(b"/**")))
+        self._patterns = [glob.split(b"/") for glob in with_wildcards[:WILDCARD_GLOBS_MAX]]
+
+    def match(self, path: bytes) -> bool:
+        """Return whether one of the globs matches a path."""
+        if path in self._literals or (path + b"/").startswith(self._trees):
+            return True
+        names = path.split(b"/")
+        return any(_match_names(names, pattern) for pattern in self._patterns)
+
+
+def _match_names(names: Sequence[bytes], pattern: Sequence[bytes]) -> bool:
+    """Match without backtracking, by tracking how many names the pattern's parts can have consumed."""
+    positions = {0}
+    for part in pattern:
+        if part == b"**":
+            positions = set(range(min(positions), len(names) + 1))
+        else:
+            remaining = positions - {len(names)}
+            positions = {index + 1 for index in remaining if names[index] == part or fnmatchcase(names[index], part)}
+        if not positions:
+            return False
+    return len(names) in positions
+
+
+class CallEvidence:
+    """The evidence for the changes that happened during one call."""
+
+    def __init__(self, journal: Journal, call: RunningCall, changes: list[SavedChange]) -> None:
+        self._journal = journal
+        self._call = call
+        self._changes = changes
+        self._certain: set[int] = set()
+
+    def mark_certain(self) -> Iterator[None]:
+        """Mark the changes that are certainly the call's. Yields often, so that other requests can run."""
+        own_directories = self._find_own_directories()
+        for change in self._changes:
+            is_named = self._call.expects(change.path, change.old, change.new)
+            is_in_own_directory = not own_directories.isdisjoint(_list_parents(change.path))
+            if change.is_history or is_named or is_in_own_directory or self._only_reformats(change):
+                self._mark(change)
+            yield
+        if self._call.start.runs_git:
+            for root in self._call.trees:
+                yield from self._mark_written_by_git(root)
+
+        # A directory comes and goes with the files in it.
+        certain_paths = (change.path for change in self._changes if change.id in self._certain)
+        parents = {parent for path in certain_paths for parent in _list_parents(path)}
+        for change in self._changes:
+            if change.path in parents:
+                self._mark(change)
+
+    def _mark(self, change: SavedChange) -> None:
+        self._certain.add(change.id)
+        self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (self._call.id, change.id))
+
+    def _find_own_directories(self) -> set[bytes]:
+        """Return the new directories that the call names, and the checkouts that it has created."""
+        created = {change.path: change for change in self._changes if change.old == ABSENT}
+        directories = set()
+        for path, change in created.items():
+            if change.new.is_directory:
+                is_new_checkout = self._call.start.runs_git and path + b"/.git" in created
+                if is_new_checkout or self._call.expects(path, change.old, change.new):
+                    directories.add(path)
+        return directories
+
+    def _only_reformats(self, change: SavedChange) -> bool:
+        if not (change.old.is_copied and change.new.is_copied) or change.old.mode != change.new.mode:
+            return False
+        runs_formatter = self._call.start.runs_formatter
+        if not runs_formatter and not self._call.follows_own_edit(self._journal, change):
+            return False
+        old_text = self._journal.read(change.old)
+        new_text = self._journal.read(change.new)
+        if not old_text or not new_text or max(len(old_text), len(new_text)) > FORMATTED_BYTES_MAX:
+            return False
+        old_tokens = _TOKEN.findall(old_text)
+        new_tokens = _TOKEN.findall(new_text)
+        if runs_formatter:  # it may also sort imports and remove unused ones, but it writes nothing new
+            return Counter(new_tokens) <= Counter(old_tokens)
+        return new_tokens == old_tokens
+
+    def _mark_written_by_git(self, root: bytes) -> Iterator[None]:
+        """Mark the changes in one checkout whose new content git had before the call."""
+        changes = [
+            change for change in self._changes if change.id not in self._certain and is_within(change.path, root)
+        ]
+        if not changes:
+            return
+        # Reading a damaged repository can crash this process. The next process must not end the call again.
+        self._journal.update_call(self._call.id, running=None)
+        self._journal.commit()
+        began_s = self._journal.read_value("SELECT began_s FROM calls WHERE id = ?", self._call.id)
+        with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # damage can raise any error
+            for change in changes:
+                if any(_was_in_git(commits, blob, began_s) for blob in self._list_blob_ids(change)):
+                    self._mark(change)
+                yield
+
+    def _list_blob_ids(self, change: SavedChange) -> Iterator[str]:
+        """Yield the ids that git may have for a change's new content. It can convert line endings on checkout."""
+        if not change.new.is_copied:
+            return
+        yield change.new.content.hex()
+        data = self._journal.read(change.new) or b""
+        if b"\r\n" in data:
+            data = data.replace(b"\r\n", b"\n")
+            yield hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).hexdigest()
+
+
+def _was_in_git(commits: CommittedFiles, blob: str, before_s: float) -> bool:
+    """Return whether git had a blob before a Unix time. `make test && git add .` also adds what the user has saved."""
+    loose_file = os.path.join(commits.repository.object_store.path, blob[:2], blob[2:])
+    try:
+        return os.lstat(loose_file).st_mtime < before_s
+    except FileNotFoundError:
+        return blob.encode() in commits.repository
+
+
+def _list_parents(path: bytes) -> Iterator[bytes]:
+    while path := path.rpartition(b"/")[0]:
+        yield path

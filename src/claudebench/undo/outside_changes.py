@@ -1,0 +1,120 @@
+"""Records the changes that no running tool call can have made: those of the user, and of background commands.
+
+The changes that one scan finds share a row without an agent, which can be undone like a call. Most of them are the
+user's own saves, so the list of calls shows only two kinds of these rows: those that deleted or overwrote a file, and
+the latest one after an agent started a background command. The others are found by naming a file.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from time import time
+from typing import TYPE_CHECKING
+
+from claudebench.undo.journal import ABSENT
+
+if TYPE_CHECKING:
+    from claudebench.undo.journal import FileVersion, Journal
+    from claudebench.undo.model import CallStart
+
+OUTSIDE = "outside of any call"
+BACKGROUND_MAX_S = 3_600  # no agent reports the end of a background command, so it is named for this long
+COMMAND_CHARACTERS_MAX = 36  # the whole summary then fits into the list's column
+OVERWRITTEN_LINES_MIN = 5  # an ordinary edit can replace all lines of a shorter file
+OVERWRITTEN_SHARE = 0.8  # of a file's lines
+_PROGRAM_OUTPUT = re.compile(
+    rb"/(dist|_?build|out|target|coverage|logs?|tmp|\.cache)/|(\.(log|pid|tmp|sw.)|-shm|-wal|-journal|~)$"
+)
+
+
+@dataclass(slots=True)
+class BackgroundCommand:
+    """A command that may still run although its tool call has ended."""
+
+    workspace: str
+    agent: str
+    summary: str
+    began_s: float
+    routine_row: int = 0  # the row that is listed only because it is the latest
+
+    def describe(self) -> str:
+        """Return the summary of a row with changes that this command may have made."""
+        command = " ".join(self.summary.split())
+        if len(command) > COMMAND_CHARACTERS_MAX:
+            command = command[: COMMAND_CHARACTERS_MAX - 3] + "..."
+        return f"after {self.agent} ran `{command}` in the background"
+
+
+class OutsideChanges:
+    """Keeps the rows for changes outside of calls, and the latest background command of each checkout."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self.workspaces: dict[bytes, str] = {}  # by root; scans of different roots take turns
+        self._open_rows: dict[bytes, int] = {}  # by root, for its current scan
+        self._rows_with_loss: set[int] = set()  # among the open rows
+        self._background: dict[bytes, BackgroundCommand] = {}  # by root
+
+    def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
+        """Put further changes in these roots into new rows."""
+        for root in roots:
+            self.workspaces[root] = workspace
+            self._rows_with_loss.discard(self._open_rows.pop(root, 0))
+
+    def add_background(self, start: CallStart, roots: list[bytes]) -> None:
+        """Note that a call has left a command running in these roots."""
+        for root in roots:
+            self._background[root] = BackgroundCommand(start.workspace, start.agent, start.summary, time())
+
+    def find_background(self, path: bytes) -> BackgroundCommand | None:
+        """Return the latest background command that may still change a path."""
+        command = self._background.get(self._find_root(path))
+        return command if command and time() - command.began_s < BACKGROUND_MAX_S else None
+
+    def open_row(self, path: bytes) -> int:
+        """Return the id of the row to which a change of `path` belongs, and create the row if necessary."""
+        root = self._find_root(path)
+        if root not in self._open_rows:
+            command = self.find_background(path)
+            summary = command.describe() if command else OUTSIDE
+            workspace = self.workspaces.get(root, "")
+            self._open_rows[root] = self._journal.add_call(workspace, "", summary, [root], running=None)
+        return self._open_rows[root]
+
+    def list_if_notable(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
+        """Show a change's row in the list of calls, if the user is likely to look for it."""
+        row = self.open_row(path)
+        is_output = _PROGRAM_OUTPUT.search(path, len(self._find_root(path)))
+        if row in self._rows_with_loss or is_output or old.is_directory or new.is_directory:
+            return
+        command = self.find_background(path)
+        if self._is_overwritten(old, new):
+            self._rows_with_loss.add(row)
+            self._journal.update_call(row, is_listed=True)
+            if command and command.routine_row == row:
+                command.routine_row = 0
+        elif command and command.routine_row != row:
+            self._journal.update_call(command.routine_row, is_listed=False)
+            self._journal.update_call(row, is_listed=True)
+            command.routine_row = row
+
+    def _find_root(self, path: bytes) -> bytes:
+        """Return the innermost scanned root that contains a path."""
+        root = path
+        while root and root not in self.workspaces:
+            root = root.rpartition(b"/")[0]
+        return root
+
+    def _is_overwritten(self, old: FileVersion, new: FileVersion) -> bool:
+        """Return whether a file was deleted, was emptied, or has lost most of its lines."""
+        if ABSENT in (old, new):
+            return new == ABSENT
+        new_data = self._journal.read(new)
+        if new_data == b"":
+            return old.content != new.content
+        if new_data is None or b"\0" in new_data:
+            return False
+        old_lines = set((self._journal.read(old) or b"").splitlines())
+        lost_lines = old_lines.difference(new_data.splitlines())
+        return len(lost_lines) >= max(OVERWRITTEN_LINES_MIN, len(old_lines) * OVERWRITTEN_SHARE)
