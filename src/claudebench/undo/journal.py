@@ -6,7 +6,7 @@
 - `confirmed_calls`: the calls that are known to have been running when their changes happened.
 - `contents`: compressed file contents, by their git blob id.
 
-A large file is kept by a hard link instead of a copy. The link survives the file's deletion, but not a write in place.
+The contents of large files are kept beside the database, by the package `large`.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ def _subtree_parameters(path: bytes) -> dict[str, bytes]:
 
 
 class Journal:
-    """The SQLite database and the hard links in a snapshot folder. Only one process may open a folder at a time.
+    """The SQLite database and the large files in a snapshot folder. Only one process may open a folder at a time.
 
     `run` executes an SQL statement, and `commit` commits the open transaction.
     """
@@ -168,6 +168,9 @@ class Journal:
             version = self.get(ancestor).version
         if version.content in (UNSAVED, FORGOTTEN):
             return path
+        for file in self.contents.copier.list_uncopied([path]):
+            if b"/.git/" not in file.path:
+                return file.path
 
         query = f"""SELECT directory, name FROM files WHERE content IN (x'3f', x'21') AND {_BELOW}
             AND NOT instr(CAST(directory || '/' AS BLOB), CAST('/.git/' AS BLOB))"""
@@ -230,13 +233,18 @@ class Journal:
     @property
     def is_disk_full(self) -> bool:
         """Whether the disk's free space has fallen below the reserve."""
+        return self.spare_disk_bytes < 0
+
+    @property
+    def spare_disk_bytes(self) -> float:
+        """The disk's free space beyond the reserve."""
         # This raises if the database was deleted. The process then exits, and the next one creates a new database.
         disk = shutil.disk_usage(f"{self.folder}/{FILE}")
-        return disk.free < min(FREE_BYTES, disk.total * FREE_SHARE) + LOG_BYTES
+        return disk.free - min(FREE_BYTES, disk.total * FREE_SHARE) - LOG_BYTES
 
     @property
     def size(self) -> int:
-        """The size of the database in bytes, without the hard links."""
+        """The size of the database in bytes, without the large files."""
         return int(self.read_value("PRAGMA page_count") * self.read_value("PRAGMA page_size"))
 
     def has_room(self, share: float = 1.0) -> bool:
@@ -253,7 +261,7 @@ class Journal:
         now_s = time()
         self.run(delete_calls_until, (now_s - self._limits.days * 86_400,))
         yield from self.contents.remove_unused()
-        self.contents.remove_excess_links()
+        self.contents.copier.expire()
         while not self.has_room(HISTORY_SHARE):
             rows = self.run("SELECT began_s FROM calls WHERE running IS NULL AND began_s < ?", (now_s - KEPT_S,))
             start_times = sorted(began_s for (began_s,) in rows)
@@ -291,7 +299,7 @@ class Journal:
         query = f"SELECT path, old_mode, old_content {in_subtree} UNION SELECT path, new_mode, new_content {in_subtree}"
         for file, mode, content in self.run(query, _subtree_parameters(path)):
             versions.append((file, FileVersion(mode, content)))
-        saved = {(file, version.content) for file, version in versions if version.is_copied or version.is_linked}
+        saved = {(file, version.content) for file, version in versions if version.is_copied or version.is_large}
 
         # Erase these contents under every path, since the file may have been copied. An empty file holds no secret.
         empty_content = self.save(data=b"")

@@ -130,7 +130,7 @@ def _find_suspects(journal: Journal, changes: list[SavedChange], root: bytes) ->
     new_contents = {change.new.content for change in changes}
     suspects = []
     for change in source_changes:
-        was_saved = change.old.is_copied or change.old.is_linked
+        was_saved = change.old.is_copied or change.old.is_large
         if was_saved and change.old.content not in new_contents:
             suspects.append(change)
     surviving_lines: set[bytes] = set()

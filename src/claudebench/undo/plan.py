@@ -24,9 +24,10 @@ from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
 from claudebench.undo.authors import session_of_agent
 from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
+from claudebench.undo.open_files import OpenFiles, list_database_files
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from claudebench.undo.journal import Journal, SavedChange
     from claudebench.undo.model import Action, UndoSelection
@@ -42,7 +43,6 @@ _NOT_SAVED_REASONS = {
     FORGOTTEN: "was erased by `undo forget`",
     UNSAVED: "was not saved",
 }
-_SQLITE_SUFFIXES = (b"-wal", b"-shm", b"-journal", b"")
 # A directory that has all entries of one of these layouts is a repository: git's, or Jujutsu's.
 _REPOSITORY_LAYOUTS = ((b"/HEAD", b"/objects", b"/refs"), (b"/repo/op_store",))
 _AGENTS_UNDONE_BY_CALL = """SELECT DISTINCT agent FROM authors AS undo JOIN changes ON undone_by = undo.change
@@ -118,7 +118,7 @@ class UndoPlanner:
         paths: set[bytes] = set()
         for call in self._calls.values():
             path = os.path.normpath(os.path.join(call.checkout, os.fsencode(name)))
-            paths.update(_list_database_files(path))
+            paths.update(list_database_files(path))
         return paths
 
     def includes(self, path: bytes) -> bool:
@@ -136,6 +136,10 @@ class UndoPlanner:
         if not self.only:
             for step in self._plan_history(changes):
                 self._steps.setdefault(step.path, step)
+
+        self._fall_back_to_earlier_copies()
+        self._keep_open_files(list(self._steps.values()))
+        self._unsure_steps = [step for step in self._unsure_steps if self._steps[step.path].writes]
 
         # Skipping or adding one step can affect others, so repeat these checks until nothing changes.
         previous_writes = None
@@ -176,7 +180,7 @@ class UndoPlanner:
         risks: dict[bytes, str] = {}
         for call_id, call in self._calls.items():
             call_changes = self._journal.list_changes([call_id])
-            risks |= _find_possible_renames(call_changes)
+            risks |= _find_possible_renames(call_changes, self._is_unsaved)
             risks |= self._find_files_changed_by_git(call_changes, call.checkout)
         risks |= self._find_files_in_shared_checkouts(changes)
         return risks
@@ -288,7 +292,7 @@ class UndoPlanner:
             step.skip(f"{holder} is changing it; repeat the undo when it has finished")
         elif risk and not self.only:
             step.skip(f"{risk}; {_OVERRIDE_HINT}")
-        elif current.content in _NOT_SAVED_REASONS:
+        elif self._is_unsaved(current):
             step.skip("its present content is not saved, so it would be lost")
         elif holder:
             self.agents.add(holder)
@@ -330,22 +334,47 @@ class UndoPlanner:
         return FileVersion(stat.S_IFREG, UNSAVED)
 
     def _check_restorable(self, old: FileVersion, step: FileStep) -> str:
-        """Return why an old version cannot be restored, or '' if it can. May add a caveat to `step.detail`."""
+        """Return why an old version cannot be restored, or '' if it can."""
         if old.is_directory and step.current.is_directory:
             return ""
         if old.is_copied and self._journal.read(old) is None:
             return "was thinned out or is damaged"
-        if not old.is_linked:
-            return _NOT_SAVED_REASONS.get(old.content, "")
+        if old.is_large and not self._journal.contents.has(old):
+            return f"was not saved: with {old.large_bytes / 1e6:,.0f} MB, it did not fit or changed too often"
+        return _NOT_SAVED_REASONS.get(old.content, "")
 
-        link, is_intact = self._journal.contents.find_link(old)
-        if not link:
-            return "has made room for newer snapshots"
-        if not is_intact:
-            if step.current != ABSENT:
-                return "is larger than 10 MB, and was changed in place"
-            step.detail = "as it was when it was deleted"  # a later version is better than no file
-        return ""
+    def _is_unsaved(self, version: FileVersion) -> bool:
+        if version.is_large:
+            return not self._journal.contents.has(version)
+        return version.content in _NOT_SAVED_REASONS
+
+    def _fall_back_to_earlier_copies(self) -> None:
+        """Restore a deleted or emptied large file from an earlier copy if its last version was not saved."""
+        query = "SELECT old_mode, old_content FROM changes WHERE path = ? AND id < ? ORDER BY id DESC"
+        for step in self._steps.values():
+            if step.action != "lost" or not step.changes[-1].old.is_large:
+                continue
+            is_erased = step.current == ABSENT or self._journal.read(step.current) == b""
+            companions = set(list_database_files(step.path)) - {step.path}  # they would not match an earlier copy
+            if not is_erased or any(path in self._steps or os.path.lexists(path) for path in companions):
+                continue
+            for row in self._journal.run(query, (step.path, step.changes[-1].id)).fetchall():
+                earlier = FileVersion(*row)
+                if earlier.is_large and self._journal.contents.has(earlier):
+                    step.action = "restore"
+                    step.target = earlier
+                    step.detail = "from an earlier copy; its last changes were not saved"
+                    break
+
+    def _keep_open_files(self, steps: list[FileStep]) -> None:
+        """Skip the files that a running program writes to, even if the user has named them."""
+        open_files = OpenFiles(step.path for step in steps)
+        for step in steps:
+            writer = open_files.find_writer(step.path)
+            if writer and step.action in ("skip", "lost"):
+                step.detail += f"; {writer.describe()}"
+            elif writer:
+                step.skip(writer.describe_with_remedy())
 
     def _revert(self, current: FileVersion, old: FileVersion, new: FileVersion) -> FileVersion | None:
         """Return `current` without the change from `old` to `new`, or None if a later change conflicts."""
@@ -418,7 +447,7 @@ class UndoPlanner:
             if not step.changes:
                 continue
             newest_change_id = step.changes[0].id
-            for path in _list_database_files(step.path):
+            for path in list_database_files(step.path):
                 stays_newer = False
                 if path in self._steps:
                     stays_newer = not self._steps[path].writes
@@ -465,8 +494,8 @@ class UndoPlanner:
         return unrestored
 
     def _read_lines(self, version: FileVersion) -> set[bytes]:
-        """Return a version's distinct lines. A hard-linked file is not read: its id serves as its only line."""
-        if version.is_linked:
+        """Return a version's distinct lines. A large file is not read: its id serves as its only line."""
+        if version.is_large:
             return {version.content}
         data = self._journal.read(version) or b""
         return set(data.splitlines())
@@ -512,7 +541,7 @@ class UndoPlanner:
             yield FileStep("restore", change.path, ABSENT, change.old, changes=[change])
 
 
-def _find_possible_renames(changes: list[SavedChange]) -> dict[bytes, str]:
+def _find_possible_renames(changes: list[SavedChange], is_unsaved: Callable[[FileVersion], bool]) -> dict[bytes, str]:
     """Return the paths that one call created if it also deleted something unsaved, each with a reason to skip.
 
     The call may have renamed the unsaved file. Removing the new path would then destroy the only copy.
@@ -520,7 +549,7 @@ def _find_possible_renames(changes: list[SavedChange]) -> dict[bytes, str]:
     file_changes = [change for change in changes if not change.is_history]
     created_paths = [change.path for change in file_changes if change.old == ABSENT]
     for change in file_changes:
-        if change.new == ABSENT and change.old.content in _NOT_SAVED_REASONS:
+        if change.new == ABSENT and is_unsaved(change.old):
             return dict.fromkeys(created_paths, f"may be {_display_name(change.path)} under another name")
     return {}
 
@@ -564,12 +593,6 @@ def _squash_consecutive(changes: list[SavedChange]) -> list[SavedChange]:
 def is_real_directory(path: bytes) -> bool:
     """Return whether a path is a directory, and no part of it is a symbolic link."""
     return os.path.isdir(path) and os.path.realpath(path) == path
-
-
-def _list_database_files(path: bytes) -> list[bytes]:
-    """Return the paths that would form one SQLite database with `path`, including itself. They need not exist."""
-    database = next(path.removesuffix(suffix) for suffix in _SQLITE_SUFFIXES if path.endswith(suffix))
-    return [database + suffix for suffix in _SQLITE_SUFFIXES]
 
 
 def _display_name(path: bytes) -> str:

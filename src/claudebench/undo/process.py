@@ -74,6 +74,8 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
                     jobs.append(job)
                     break
             journal.commit()
+        if journal.contents.copier.is_due and not jobs:  # scans come first, because they save the source files
+            jobs.append(journal.contents.copier.copy_all())
 
 
 def main() -> None:

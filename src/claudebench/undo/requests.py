@@ -132,7 +132,7 @@ class UndoRequests:
         call = RunningCall.locate(start, self._scanner.roots)
         if not call.roots:
             return model.CallSnapshot(is_in_checkout=False)
-        scan = self._scan_for(call)
+        scan = self._save_before(call, until_s)
         for _ in scan:
             if monotonic() > until_s:
                 self.background.append(scan)
@@ -153,6 +153,16 @@ class UndoRequests:
         self._authors.running[token] = call
         self.gaps.note_use(start.workspace, call.roots)
         return model.CallSnapshot(problem)
+
+    def _save_before(self, call: RunningCall, until_s: float) -> Iterator[None]:
+        """Scan what a call can change, and use the time that is left to copy large files."""
+        start_s = monotonic()
+        yield from self._scan_for(call)
+        scan_s = monotonic() - start_s
+        named = [*call.files, *call.discarded]
+        has_waited = yield from self._journal.contents.copier.copy_for_call(named, call.trees, until_s - scan_s)
+        if has_waited:  # changes that were made meanwhile are not the call's
+            yield from self._scan_for(call)
 
     def _find_snapshot_problem(self, call: RunningCall) -> str:
         """Return why a call could not be fully undone although its scan has finished, or ''."""
@@ -333,6 +343,7 @@ class UndoRequests:
             Conflict: the checkout is gone, or the plan has changed since the preview.
         """
         scope = yield from self._select_and_scan(selection)
+        yield from self._journal.contents.copier.copy_for_undo(scope.calls)
         changed_paths = {change.path for change in self._journal.list_changes(scope.calls, with_undone=True)}
         # A missing checkout can be restored only if one of the selected calls deleted it.
         calls = {

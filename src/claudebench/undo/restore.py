@@ -18,10 +18,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.undo.history import HEAD
-from claudebench.undo.journal import ABSENT, HASH_BYTES
 from claudebench.undo.model import UndoStep
+from claudebench.undo.open_files import OpenFiles, list_database_files
 from claudebench.undo.plan import HIDDEN, is_real_directory
 from claudebench.undo.scanner import IGNORED, TEMPORARY
+from claudebench.undo.versions import ABSENT
 
 if TYPE_CHECKING:
     from claudebench.undo.journal import FileVersion, Journal, SavedChange
@@ -90,11 +91,18 @@ def carry_out(
         if step.current.is_directory:
             with suppress(OSError):  # make it writable; `settle` sets its final mode
                 os.chmod(step.path, stat.S_IMODE(step.current.mode) | stat.S_IRWXU)
+    open_files = OpenFiles(step.path for step in steps)
+    failures: dict[bytes, str] = {}
     for step in _order_for_writing(steps):
+        if step.path in failures:
+            step.skip(failures[step.path])
+            continue
         try:
-            _apply_step(journal, scanner, step)
+            _apply_step(journal, scanner, open_files, step)
         except OSError as error:
             step.skip(error.strerror or str(error))
+            # An old log beside a database that was not restored would corrupt it.
+            failures |= dict.fromkeys(list_database_files(step.path), step.detail)
     settle(journal, scanner, call)
 
 
@@ -134,9 +142,7 @@ def settle(journal: Journal, scanner: Scanner, call: int) -> None:
     """Finish the undo `call` by making its recorded changes match the disk. This also recovers from a crash."""
     for change in sorted(journal.list_changes([call]), key=lambda change: change.path, reverse=True):
         on_disk = _finish_path(scanner, change)
-        # For a hard-linked file, this compares only the inode, because the file may have been written to since.
-        has_planned_content = on_disk.content[:HASH_BYTES] == change.new.content[:HASH_BYTES]
-        if has_planned_content and on_disk.mode == change.new.mode:
+        if on_disk == change.new:
             continue
         # The step was not applied. Deleting it also clears `undone_by` in the changes that it was meant to revert.
         journal.run("DELETE FROM changes WHERE id = ?", (change.id,))
@@ -168,8 +174,8 @@ def _finish_path(scanner: Scanner, change: SavedChange) -> FileVersion:
     return ABSENT
 
 
-def _apply_step(journal: Journal, scanner: Scanner, step: FileStep) -> None:
-    """Give one path its target version. Raises OSError if that fails, or if the path has changed since the plan."""
+def _apply_step(journal: Journal, scanner: Scanner, open_files: OpenFiles, step: FileStep) -> None:
+    """Give one path its target version. Raises OSError if that fails, or if the path has changed or is in use."""
     path = step.path
     current = step.current
     target = step.target
@@ -183,6 +189,8 @@ def _apply_step(journal: Journal, scanner: Scanner, step: FileStep) -> None:
     temporary = os.path.join(parent, TEMPORARY)
     if target_is_file:
         _write_temporary(journal, temporary, target)
+    if writer := open_files.find_writer(path):
+        raise OSError(writer.describe_with_remedy())
     if not scanner.is_unchanged(path, current):
         raise OSError("it was changed during the undo")
 
@@ -195,8 +203,6 @@ def _apply_step(journal: Journal, scanner: Scanner, step: FileStep) -> None:
         os.unlink(path)
 
     if target_is_file:
-        if stat.S_ISREG(target.mode):  # only after the check, because a hard link shares its mode with the file
-            os.chmod(temporary, stat.S_IMODE(target.mode))
         os.rename(temporary, path)
     elif target.is_directory and not current.is_directory:
         os.mkdir(path, stat.S_IRWXU)
@@ -205,9 +211,8 @@ def _apply_step(journal: Journal, scanner: Scanner, step: FileStep) -> None:
 def _write_temporary(journal: Journal, path: bytes, version: FileVersion) -> None:
     """Recreate a saved file or symbolic link at a temporary path."""
     _try_unlink(path)
-    if version.is_linked:
-        link, _ = journal.contents.find_link(version)
-        os.link(link, path)
+    if version.is_large:
+        journal.contents.large.restore(version.content, path)
     elif (data := journal.read(version)) is None:
         raise OSError("its content is not in the snapshots")
     elif stat.S_ISLNK(version.mode):
@@ -215,6 +220,8 @@ def _write_temporary(journal: Journal, path: bytes, version: FileVersion) -> Non
     else:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
+    if stat.S_ISREG(version.mode):
+        os.chmod(path, stat.S_IMODE(version.mode))
 
 
 def _try_unlink(path: bytes) -> None:

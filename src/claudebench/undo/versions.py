@@ -11,7 +11,7 @@ LISTED = b""  # a directory whose entries are in the journal
 UNSAVED = b"?"  # not read yet, unreadable, or over the size limit; x'3f' in SQL
 EXCLUDED = b"-"  # a directory that is never saved, such as node_modules
 FORGOTTEN = b"!"  # erased by `undo forget`; x'21' in SQL
-HASH_BYTES = 20  # the length of a copied content's id; a hard link's id is longer
+HASH_BYTES = 20  # the length of a copied content's id; a large file's id is longer
 
 
 class FileVersion(NamedTuple):
@@ -30,9 +30,14 @@ class FileVersion(NamedTuple):
         return len(self.content) == HASH_BYTES
 
     @property
-    def is_linked(self) -> bool:
-        """Whether the content was saved as a hard link."""
+    def is_large(self) -> bool:
+        """Whether the content belongs outside the database. `ContentStore.has` shows whether it is saved there."""
         return len(self.content) > HASH_BYTES
+
+    @property
+    def large_bytes(self) -> int:
+        """The size of a large content, even if it is not saved. It is 0 for any other content."""
+        return size_in_id(self.content) if self.is_large else 0
 
 
 ABSENT = FileVersion(mode=0, content=b"")
@@ -44,6 +49,11 @@ class SeenFile(NamedTuple):
 
     signature: int  # a hash of its `stat` result; 0 makes the next scan read the file again
     version: FileVersion
+
+
+def size_in_id(content: bytes) -> int:
+    """Return the size in bytes that a large file's content id states."""
+    return int(content.split()[1])
 
 
 def signature_of(status: os.stat_result) -> int:

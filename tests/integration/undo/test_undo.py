@@ -137,12 +137,16 @@ async def test_commands_at_the_same_time(ada: Developer, agents: RawClient, oper
 
 
 async def test_what_was_not_saved_is_not_absent(ada: Developer, operator: RawClient, shop: Path) -> None:
-    """A renamed `node_modules` is not removed, and a large file that was changed in place is reported as lost."""
+    """A renamed `node_modules` is not removed, and a file that is too large for a copy is reported as lost."""
     write_files(shop, {"node_modules/left-pad/index.js": "pad\n"})
-    (shop / "shop.db").write_bytes(b"\0" * 11_000_000)
+    with (shop / "shop.db").open("wb") as file:
+        file.truncate(2**30)
     await ada.execute("mv node_modules old && echo row >> shop.db")
+    (call,) = await list_calls(operator)
 
+    assert call["notSaved"] == "shop.db could not be saved"
     assert describe_steps(await undo(operator, ada.name)) == {
+        call["id"]: "lost",
         "node_modules/": "lost",
         "old/": "skip",
         "shop.db": "lost",

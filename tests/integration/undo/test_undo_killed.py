@@ -148,11 +148,11 @@ class Scene:
 
 
 @pytest.fixture
-def _small_files_are_linked(monkeypatch: pytest.MonkeyPatch) -> None:
+def _small_files_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 20_000)
 
 
-@pytest.mark.usefixtures("_small_files_are_linked")
+@pytest.mark.usefixtures("_small_files_are_large")
 @pytest.mark.parametrize(("name", "part"), [("files", "end"), ("kinds", "undo"), (".git", "undo")])
 def test_a_kill_at_some_steps_loses_nothing(tmp_path: Path, name: str, part: str) -> None:
     """The next process finishes the undo, which can then be undone."""
@@ -163,7 +163,7 @@ def test_a_kill_at_some_steps_loses_nothing(tmp_path: Path, name: str, part: str
 
 
 @pytest.mark.soak
-@pytest.mark.usefixtures("_small_files_are_linked")
+@pytest.mark.usefixtures("_small_files_are_large")
 @pytest.mark.parametrize(
     ("name", "part"), [("files", "begin"), *((name, part) for name in ACCIDENTS for part in ("end", "undo"))]
 )

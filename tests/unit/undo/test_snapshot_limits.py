@@ -118,18 +118,18 @@ def test_a_busy_database_is_thinned_out(tmp_path: Path) -> None:
     assert shop.read_size() < 4 * MB
 
 
-def test_links_to_replaced_files_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_copies_of_replaced_files_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A large file that each call builds anew stays within the limit, and a file that was just deleted is kept."""
     monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 1_000)
     shop = Checkout(tmp_path, 4)
-    shop.call({"data": bytes(MB + 1)})
+    shop.call({"data": bytes(MB - 1)})
     shop.call({"data": None})
 
     for _ in range(10):
         shop.call({"program": bytes(MB)})
 
     assert shop.read_size() < 4 * MB
-    assert MB + 1 in [each.stat().st_size for each in (shop.folder / "links").iterdir()]
+    assert MB - 1 in [each.stat().st_size for each in (shop.folder / "large").iterdir()]
 
 
 def test_a_checkout_larger_than_the_limit(tmp_path: Path) -> None:

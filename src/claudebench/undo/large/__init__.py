@@ -1,0 +1,1 @@
+"""Saves the files that are too large for the snapshot database."""
