@@ -83,3 +83,14 @@ async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path:
         await page.keyboard.press("Escape")
         await expect(page.locator("#saved").get_by_text("Undone")).to_have_count(3)
         await check_looks(page)
+
+        async with ada.calling("Bash", {"command": "python rewrite_all.py"}):
+            write_files(shop, {"run.sh": "rewritten\n"})
+        await page.get_by_role("button", name="Undo all").click()
+        await expect(dialog.get_by_role("listitem").filter(has_text="run.sh")).to_contain_text("unsure")
+        await expect(dialog.get_by_role("button", name="Change")).to_be_hidden()
+        await check_looks(page)
+        await dialog.get_by_role("button", name="Include unsure files").click()
+        await dialog.get_by_role("button", name="Change 1 file").click()
+        await expect(dialog.get_by_role("status")).to_contain_text("Done: 1 file changed")
+        assert (shop / "run.sh").read_text() == "echo\n"

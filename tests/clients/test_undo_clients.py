@@ -45,6 +45,12 @@ DIALOGS = {
     "copilot": ("-i go", "Do you want to"),
 }
 """How to start an agent that asks about each command, and what its dialog shows."""
+IN_BACKGROUND: dict[str, dict[str, object]] = {
+    "claude-code": {"run_in_background": True},
+    "codex": {"yield_time_ms": 250},
+    "gemini": {"is_background": True},
+    "copilot": {"mode": "async"},
+}
 WITHOUT_DIALOG = {
     "claude-code": "--permission-mode default --allowedTools=Bash go",
     "codex": "--dangerously-bypass-hook-trust -s danger-full-access -a never go",
@@ -201,3 +207,24 @@ async def test_calls_without_an_end_take_nothing_of_the_person(user: User, shop:
 
     assert "denied" in session.api.results[1]
     assert [(shop / name).exists() for name in (*names, "docs/a.md")] == [True] * 4
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+async def test_a_background_overwrite_is_undone(agent: str, user: User, operator: RawClient, shop: Path) -> None:
+    """A file that a command empties after its tool has returned is listed with that command, and comes back."""
+    (shop / "migrate.sh").write_text("until [ -e ../go ]; do sleep 0.1; done; : > src/auth.py\n")
+    before = read_tree(shop)
+    options = IN_BACKGROUND.get(agent, {})
+    tool, params = shell(agent, "sh migrate.sh" if options else "sh migrate.sh >/dev/null 2>&1 &")
+
+    async def let_it_write() -> None:
+        await list_calls(operator)  # waits for the scan after the call
+        shop.with_name("go").touch()
+        await eventually(lambda: not (shop / "src/auth.py").read_text())
+
+    await user.run(agent, (tool, {**params, **options}), let_it_write)
+    (row,) = await list_calls(operator)
+    await undo(user, row["id"])
+
+    assert "sh migrate.sh" in row["summary"]
+    assert read_tree(shop) == before

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/undo.md").read_text(encoding="utf-8")
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
-TABLE, PREVIEW = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
+TABLE, PREVIEW, *_ = re.findall(r"```text\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.fixture

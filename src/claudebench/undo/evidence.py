@@ -100,11 +100,16 @@ class CallEvidence:
             for root in self._call.trees:
                 yield from self._mark_written_by_git(root)
 
-        # A directory comes and goes with the files in it.
-        certain_paths = (change.path for change in self._changes if change.id in self._certain)
-        parents = {parent for path in certain_paths for parent in _list_parents(path)}
+        self._mark_companions()
+
+    def _mark_companions(self) -> None:
+        """Mark the directories of the certain changes, and their backups, such as those of `sed -i.bak`."""
+        old_versions = {change.path: change.old for change in self._changes if change.id in self._certain}
+        parents = {parent for path in old_versions for parent in _list_parents(path)}
         for change in self._changes:
-            if change.path in parents:
+            original, _suffix = os.path.splitext(change.path)
+            is_backup = change.old == ABSENT and change.new.is_copied and old_versions.get(original) == change.new
+            if is_backup or change.path in parents:
                 self._mark(change)
 
     def _mark(self, change: SavedChange) -> None:

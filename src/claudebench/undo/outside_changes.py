@@ -57,10 +57,12 @@ class OutsideChanges:
         self._background: dict[bytes, BackgroundCommand] = {}  # by root
 
     def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
-        """Put further changes in these roots into new rows."""
+        """Put further changes into new rows, and note the workspace of these roots."""
         for root in roots:
             self.workspaces[root] = workspace
-            self._rows_with_loss.discard(self._open_rows.pop(root, 0))
+        # Close the rows of all roots: a scan also finds the changes in nested checkouts.
+        self._open_rows.clear()
+        self._rows_with_loss.clear()
 
     def add_background(self, start: CallStart, roots: list[bytes]) -> None:
         """Note that a call has left a command running in these roots."""

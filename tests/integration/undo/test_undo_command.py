@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
+import sys
 import tarfile
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.integration.command_line import CommandResult, run_command
 from tests.support.git import git
-from tests.support.undo import LINES, Developer, list_calls, read_tree
+from tests.support.terminal import open_terminal
+from tests.support.undo import LINES, Developer, list_calls, read_tree, write_files
 
 from claudebench.machine.workspace import find_workspace
 from claudebench.undo.model import DAMAGED
@@ -51,6 +54,24 @@ async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Und
     assert "\t3 files deleted, 1 created\trm -r docs" in results[3].out
     assert not any("\x1b" in each.out for each in results)
     assert read_tree(shop) == after
+
+
+async def test_a_terminal_offers_the_unsure_files(ada: Developer, shared: Server, shop: Path) -> None:
+    """The default answer to the second question keeps a script's changes, and one `y` reverts them all."""
+    before = read_tree(shop)
+    await ada.execute("rm run.sh")
+    async with ada.calling("Bash", {"command": "python rewrite_all.py"}):
+        write_files(shop, {"src/app.py": "new\n", "src/auth.py": "new\n"})
+    command = (sys.executable, "-m", "claudebench", "undo", ada.name)
+    variables = {**os.environ, "CLAUDEBENCH_URL": shared.url, "XDG_CONFIG_HOME": str(shop.parent / "config")}
+
+    for keys, question in (("y\n\n", "Also revert 2 unsure files"), ("y\n", "Revert 2 unsure files")):
+        async with open_terminal(command, variables, shop, columns=200, rows=40) as terminal:
+            terminal.type(keys)
+            await terminal.has_shown(question)
+            await terminal.has_shown("Done")
+
+    assert read_tree(shop) == before
 
 
 async def test_paths_name_the_files_of_another_worktree(agents: RawClient, shop: Path, undo: Undo) -> None:

@@ -47,6 +47,19 @@ async def test_own_saved_work_is_discarded_freely(ada: Developer, shop: Path) ->
     assert (await judge(ada, "git reset --hard origin/main"))[0] == "ask"
 
 
+async def test_own_output_is_discarded_freely(ada: Developer, shop: Path) -> None:
+    """New files of the agent's scripts need no evidence, but an unsure change of a committed file keeps the question."""
+    commit_all(shop)
+    async with ada.calling("Bash", {"command": "make"}):
+        write_files(shop, {"dist/app.js": LINES, "scratch.txt": "x\n"})
+    for line in (EVERYTHING, "git clean -fd", "rm -rf dist scratch.txt"):
+        assert await judge(ada, line) == ("pass", ""), line
+
+    async with ada.calling("Bash", {"command": "make"}):
+        write_files(shop, {"src/auth.py": "by the user\n"})
+    assert (await judge(ada, EVERYTHING))[0] == "ask"
+
+
 async def test_work_of_others_keeps_the_question(ada: Developer, agents: RawClient, shop: Path) -> None:
     """A file is not the agent's own if somebody else has uncommitted work in it, also after an edit or a move."""
     await ada.write("src/app.py", f"{LINES}more\nand more\n")  # from before the first snapshot

@@ -74,7 +74,8 @@ def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
         yield from (ExpectedWrite(path + below, can_create=False) for path in arguments.operands if path)
     elif program == "rsync":
         sources, target = sources_and_target(command)
-        yield from (ExpectedWrite(join(target, basename(source), "**")) for source in sources)
+        for source in sources:
+            yield from _copied(source, target)
     elif program != "git" or "mv" in command.words or "apply" in command.words:
         # Other git commands name wide paths and change few files in them. Undo recognises those by their content.
         yield from _written_by_name(command)
@@ -82,16 +83,23 @@ def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
 
 def _written_by_name(command: ShellCommand) -> Iterator[ExpectedWrite]:
     for change in named_changes(command):
-        if not change.path:
+        if not change.path or change.kind == "staged":
             continue
-        if change.copy_of:  # the target is either the copy or its directory
-            yield ExpectedWrite(change.path)
-            yield ExpectedWrite(join(change.path, basename(change.copy_of.rstrip("/")), "**"))
-        elif change.kind != "staged":
-            # The shell and `find` select among the files that exist.
-            selects_files = "*" in change.path or command.program == "find"
-            below = "/**" if change.kind == "tree" else ""
-            yield ExpectedWrite(change.path + below, can_create=not selects_files)
+        if change.copy_of:
+            yield from _copied(change.copy_of, change.path)
+        else:
+            # Only a removal affects all of a directory. An archive, for example, replaces just some of its files.
+            below = "/**" if change.removed and change.kind == "tree" else ""
+            # The shell and `find` expand a wildcard to the files that exist.
+            yield ExpectedWrite(change.path + below, can_create="*" not in change.path)
+
+
+def _copied(source: str, target: str) -> Iterator[ExpectedWrite]:
+    """Yield both places where a copy can be, because the target is either the copy or its directory."""
+    yield ExpectedWrite(target)
+    name = basename(source.rstrip("/"))
+    if name.strip("*."):  # a bare `*` would match all other files in the target too
+        yield ExpectedWrite(join(target, name))
 
 
 def _written_by_package_manager(command: ShellCommand) -> Iterator[ExpectedWrite]:
