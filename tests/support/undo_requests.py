@@ -28,10 +28,10 @@ LIMITS = UndoLimits(days=7, bytes=2**30)
 class LocalSnapshots:
     """Takes over the snapshots in a data directory as a new process does, and commits after each request."""
 
-    def __init__(self, data: Path, *running: str) -> None:
+    def __init__(self, data: Path, *running: str, limits: UndoLimits = LIMITS) -> None:
         (data / "undo").mkdir(parents=True, exist_ok=True)
-        self.journal = Journal(str(data / "undo"), LIMITS)
-        self.requests = UndoRequests(self.journal, LIMITS)
+        self.journal = Journal(str(data / "undo"), limits)
+        self.requests = UndoRequests(self.journal, limits)
         self.requests.resume(set(running))
         self.commits_each_step = False
 

@@ -1,29 +1,175 @@
-"""Works out whether each checkout's source files are saved, and why not."""
+"""Deals with the files that a scan does not save: saves those that a call or an undo needs, and reports the others."""
 
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from collections import Counter
+from fnmatch import fnmatchcase
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.undo.model import FIRST_SCAN_SHARE, CheckoutProtection
+from claudebench.undo.journal import is_within
+from claudebench.undo.model import WAIT_S, CheckoutProtection, LeftOutFolder
+from claudebench.undo.restore import relative
+from claudebench.undo.versions import UNSAVED
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from claudebench.undo.authors import RunningCall
     from claudebench.undo.journal import Journal
+    from claudebench.undo.model import ProtectionState
+    from claudebench.undo.priorities.ignores import FileGroup
     from claudebench.undo.scanner import Scanner
 
+LATE_COMMANDS_MIN = 3  # in a row, before a checkout counts as slow
+LEFT_OUT_MAX = 20
+UNSAVED_CHECKED_MAX = 10_000  # for one glob
+DISK_FULL = "the disk of the snapshots is nearly full"
+_IGNORE_HINT = "add data and build output to .gitignore"
 
-def list_protection(journal: Journal, scanner: Scanner) -> list[CheckoutProtection]:
-    """Return the state of each known checkout that still exists."""
-    checkouts = [root for root in sorted(scanner.roots) if os.path.lexists(root + b"/.git")]
-    return [_assess(journal, root) for root in checkouts]
+
+class DiscardedPaths(NamedTuple):
+    """The paths that a command deletes or reverts."""
+
+    fixed_part: bytes  # of the glob
+    patterns: list[bytes]  # for each level of the glob
+    includes_ignored: bool  # False for commands such as `git reset --hard`
 
 
-def _assess(journal: Journal, root: bytes) -> CheckoutProtection:
-    name = root.decode(errors="replace")
-    if journal.is_disk_full:
-        reason = "the disk of the snapshots is nearly full"
-        return CheckoutProtection(checkout=name, state="disk_full", reason=reason, remedy="free some space")
-    if journal.find_unsaved(root) and not journal.has_room(FIRST_SCAN_SHARE):
-        reason = "some files do not fit"
-        return CheckoutProtection(checkout=name, state="full", reason=reason, remedy="raise undo_max_mb")
-    return CheckoutProtection(checkout=name, state="protected")
+class CheckoutCoverage:
+    """Knows which parts of each checkout are not saved, and why."""
+
+    def __init__(self, journal: Journal, scanner: Scanner) -> None:
+        self._journal = journal
+        self._scanner = scanner
+        self._late_commands: Counter[bytes] = Counter()  # by checkout
+
+    def scan_with_named(self, call: RunningCall, tree_scan: Iterator[None]) -> Iterator[None]:
+        """Run the scan of a command's trees, and also save what the command names or discards."""
+        scanner = self._scanner
+        for path, root in call.files.items():  # first, because the scan of the trees may be late
+            if root not in scanner.scanned_roots or scanner.may_skip(path):
+                scanner.scan_file(root, path)
+                yield
+        yield from tree_scan
+
+        discards = _list_discards(call)
+        skipped = [paths.fixed_part for paths in discards if scanner.may_skip(paths.fixed_part)]
+        for path in skipped:
+            if root := scanner.ignores.rules_for(path).root:
+                scanner.scan_discarded(root, path)
+                yield
+        if skipped:
+            yield from scanner.visit_pending(call.trees)
+        for path, root in call.files.items():
+            if next(self._journal.list_unsaved(path), b"") == path:  # the scan has deferred it, or left out its folder
+                scanner.scan_file(root, path)
+                yield
+        if discards:
+            yield from scanner.catch_up(lambda path: any(self._reaches(paths, path) for paths in discards))
+
+    def refresh(self, paths: set[bytes]) -> Iterator[None]:
+        """Bring the paths of an undo up to date, including those that wait in a backlog or are left out."""
+        yield from self._scanner.catch_up(paths.__contains__)
+        left_out = set(self._journal.list_left_out())
+        for path in paths if left_out else ():
+            rules = self._scanner.ignores.rules_for(path)
+            if rules.ignored_folder in left_out:
+                self._scanner.scan_file(rules.root, path)
+                yield
+
+    def find_unsaved(self, call: RunningCall) -> bytes:
+        """Return a path that a call names or discards and that is not saved, or b''."""
+        for path in call.files:
+            if unsaved := next(self._journal.list_unsaved(path), b""):
+                return unsaved
+        for paths in _list_discards(call):
+            candidates = self._journal.list_unsaved(paths.fixed_part)
+            for path in islice(candidates, UNSAVED_CHECKED_MAX):
+                if self._reaches(paths, path):
+                    return path
+            if unchecked := next(candidates, b""):
+                return unchecked
+        return b""
+
+    def _reaches(self, paths: DiscardedPaths, path: bytes) -> bool:
+        """Return whether a command may discard a path, or something below it."""
+        if not is_within(path, paths.fixed_part):
+            return False
+        if paths.includes_ignored:
+            return all(map(fnmatchcase, path.split(b"/"), paths.patterns))
+        # Git's own wildcards also match slashes, so the levels of the glob rule nothing out.
+        is_directory = self._journal.get(path).version.is_directory
+        group = self._scanner.ignores.group_of(path + b"/" if is_directory else path)
+        return not group.is_ignored and b"/.git/" not in path
+
+    def count_command(self, checkout: bytes, *, is_late: bool) -> None:
+        """Note whether the snapshot before a command was late."""
+        if is_late:
+            self._late_commands[checkout] += 1
+        else:
+            self._late_commands.pop(checkout, None)
+
+    def list_protection(self) -> list[CheckoutProtection]:
+        """Return the state of each known checkout that still exists."""
+        refused_groups = self._list_refused()
+        folders = self._journal.list_left_out()
+        protections = []
+        for root in sorted(self._scanner.roots):
+            if not os.path.lexists(root + b"/.git"):
+                continue
+            refused = {group: path for group, path in refused_groups.items() if group.root == root}
+            state, reason, remedy = self._assess(root, refused)
+            left_out = list(islice(self._describe_left_out(root, folders, refused), LEFT_OUT_MAX))
+            name = root.decode(errors="replace")
+            protections.append(
+                CheckoutProtection(checkout=name, state=state, reason=reason, remedy=remedy, left_out=left_out)
+            )
+        return protections
+
+    def _list_refused(self) -> dict[FileGroup, bytes]:
+        """Return an example of each group that still gets no space. The user may have ignored or deleted it since."""
+        shares = self._scanner.shares
+        shares.refused = {
+            self._scanner.ignores.group_of(path): path
+            for path in shares.refused.values()
+            if self._journal.get(path.rstrip(b"/")).version.content == UNSAVED
+        }
+        return shares.refused
+
+    def _assess(self, root: bytes, refused: dict[FileGroup, bytes]) -> tuple[ProtectionState, str, str]:
+        """Return a checkout's state, with its reason and remedy."""
+        if self._journal.is_disk_full:
+            return "disk_full", DISK_FULL, "free some space"
+        for group, path in refused.items():
+            if not group.is_ignored and group.folder != b".git/":
+                reason = f"some files, such as {relative(path, root)[-200:]}, do not fit"
+                return "full", reason, f"raise undo_max_mb, or {_IGNORE_HINT}"
+        if self._late_commands[root] >= LATE_COMMANDS_MIN:
+            return "slow", f"its snapshots take longer than {WAIT_S:g} seconds", _IGNORE_HINT
+        return ("protected" if root in self._scanner.scanned_roots else "scanning"), "", ""
+
+    def _describe_left_out(
+        self, root: bytes, folders: list[bytes], refused: dict[FileGroup, bytes]
+    ) -> Iterator[LeftOutFolder]:
+        for folder in folders:
+            if self._scanner.ignores.rules_for(folder).root == root:
+                reason = f"ignored by git, {self._scanner.bounds.describe_excess(folder)}"
+                yield LeftOutFolder(f"{relative(folder, root)}/", reason, is_ignored=True)
+        for group in refused:
+            pattern = (group.folder + b"*" + group.extension).decode(errors="replace")
+            if group.is_ignored:
+                yield LeftOutFolder(pattern, "ignored by git, too large", is_ignored=True)
+            elif group.folder == b".git/":
+                yield LeftOutFolder(pattern, "git's own data, too large", is_ignored=True)
+
+
+def _list_discards(call: RunningCall) -> list[DiscardedPaths]:
+    discards = []
+    for fixed_part, (glob, kind) in zip(call.discarded, call.start.discarded, strict=False):
+        # `**` stands for any number of levels, and so can any wildcard in a git command.
+        head, recursive, _ = os.fsencode(glob).partition(b"**")
+        patterns = (head + recursive).rstrip(b"/").split(b"/") if kind == "all" else []
+        discards.append(DiscardedPaths(fixed_part, patterns, includes_ignored=kind not in ("tracked", "untracked")))
+    return discards

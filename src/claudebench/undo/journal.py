@@ -19,7 +19,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from claudebench.undo.contents import ContentStore
 from claudebench.undo.model import GROWTH_SHARE, HISTORY_SHARE, KEPT_S, UndoLimits
-from claudebench.undo.versions import ABSENT, EXCLUDED, FORGOTTEN, HASH_BYTES, LISTED, UNSAVED, FileVersion, SeenFile
+from claudebench.undo.versions import (
+    ABSENT,
+    EXCLUDED,
+    FORGOTTEN,
+    HASH_BYTES,
+    LEFT_OUT,
+    LISTED,
+    UNSAVED,
+    FileVersion,
+    SeenFile,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -46,6 +56,8 @@ CREATE TABLE IF NOT EXISTS files (
     directory BLOB, name BLOB, signature INT, mode INT, content BLOB, PRIMARY KEY (directory, name)
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS unsaved_files ON files (directory, name) WHERE content IN (x'3f', x'21');
+CREATE INDEX IF NOT EXISTS left_out_folders ON files (directory, name) WHERE content = x'3e';
+CREATE TABLE IF NOT EXISTS closed_groups (root BLOB, folder BLOB, extension BLOB, is_ignored INT);
 CREATE TABLE IF NOT EXISTS calls (
     id INTEGER PRIMARY KEY AUTOINCREMENT, began_s REAL, workspace TEXT, agent TEXT, summary TEXT, roots BLOB,
     task TEXT DEFAULT '', history TEXT DEFAULT '', not_saved TEXT DEFAULT '', is_listed INT DEFAULT 0, running BLOB
@@ -105,7 +117,7 @@ class Journal:
 
     def __init__(self, folder: str, limits: UndoLimits) -> None:
         self.folder = folder
-        self._limits = limits
+        self.limits = limits
         os.makedirs(folder, exist_ok=True)
         database = sqlite3.connect(f"{folder}/{FILE}")
         database.executescript(_SCHEMA)
@@ -158,24 +170,33 @@ class Journal:
         self.run(f"DELETE FROM files WHERE {_BELOW}", subtree)
         return [(directory + b"/" + name, FileVersion(mode, content)) for directory, name, mode, content in rows]
 
-    def find_unsaved(self, path: bytes) -> bytes:
-        """Return a file at or below a path that could not be saved, or b''. Git's own files do not count."""
+    def remove_entries(self, directory: bytes) -> dict[bytes, SeenFile]:
+        """Remove a directory's own entries from the last seen files, and return them by path."""
+        rows = self.run("SELECT name, signature, mode, content FROM files WHERE directory = ?", (directory,)).fetchall()
+        self.run("DELETE FROM files WHERE directory = ?", (directory,))
+        return {directory + b"/" + name: SeenFile(signature, FileVersion(*rest)) for name, signature, *rest in rows}
+
+    def list_left_out(self) -> list[bytes]:
+        """Return the ignored folders that are too large to save, without their subdirectories."""
+        paths = {b"/".join(row) for row in self.run("SELECT directory, name FROM files WHERE content = x'3e'")}
+        return sorted(path for path in paths if os.path.dirname(path) not in paths)
+
+    def list_unsaved(self, path: bytes) -> Iterator[bytes]:
+        """Yield the files and directories at or below a path that are not saved. Git's own files do not count."""
         # An unknown path may be inside a directory that was never listed, so check its nearest known ancestor.
         ancestor = path
         version = self.get(ancestor).version
         while version == ABSENT and ancestor.strip(b"/"):
             ancestor = os.path.dirname(ancestor)
             version = self.get(ancestor).version
-        if version.content in (UNSAVED, FORGOTTEN):
-            return path
-        for file in self.contents.copier.list_uncopied([path]):
-            if b"/.git/" not in file.path:
-                return file.path
-
-        query = f"""SELECT directory, name FROM files WHERE content IN (x'3f', x'21') AND {_BELOW}
-            AND NOT instr(CAST(directory || '/' AS BLOB), CAST('/.git/' AS BLOB))"""
-        directory_and_name = self.run(query, _subtree_parameters(path)).fetchone()
-        return b"/".join(directory_and_name) if directory_and_name else b""
+        yield from (file.path for file in self.contents.copier.list_uncopied([path]) if b"/.git/" not in file.path)
+        if version.content in (UNSAVED, FORGOTTEN) or (version.content == LEFT_OUT and os.path.lexists(path)):
+            yield path
+        elif version.is_directory and ancestor == path:
+            yield from (folder for folder in self.list_left_out() if is_within(folder, path))
+            query = f"""SELECT directory, name FROM files WHERE content IN (x'3f', x'21') AND {_BELOW}
+                AND NOT instr(CAST(directory || '/' AS BLOB), CAST('/.git/' AS BLOB))"""
+            yield from map(b"/".join, self.run(query, _subtree_parameters(path)))
 
     # -- calls and their changes
 
@@ -205,6 +226,13 @@ class Journal:
         for call, is_sure in authors.items():
             self.run("INSERT INTO authors VALUES (?, ?, ?)", (call, change, is_sure))
         return change
+
+    def complete_change(self, path: bytes, content: bytes) -> None:
+        """Add the new content to a path's latest change, which was recorded before the file was read."""
+        change = self.read_value("SELECT max(id) FROM changes WHERE path = ?", path)
+        self.run("UPDATE changes SET new_content = ? WHERE id = ? AND new_content = ?", (content, change, UNSAVED))
+        # A build often writes the same content again.
+        self.run("DELETE FROM changes WHERE id = ? AND old_content = ? AND old_mode = new_mode", (change, content))
 
     def list_changes(self, calls: Iterable[int], *, with_undone: bool = False) -> list[SavedChange]:
         """Return the changes that the given calls may have made, newest first. By default, omit undone changes."""
@@ -249,7 +277,7 @@ class Journal:
 
     def has_room(self, share: float = 1.0) -> bool:
         """Return whether the database uses less than `share` of the size limit, and the disk is not full."""
-        return self.size < self._limits.bytes * share and not self.is_disk_full
+        return self.size < self.limits.bytes * share and not self.is_disk_full
 
     def expire(self) -> Iterator[None]:
         """Enforce the age limit and the size limit. Yields often, so that other requests can run.
@@ -259,7 +287,7 @@ class Journal:
         """
         delete_calls_until = "DELETE FROM calls WHERE running IS NULL AND began_s <= ?"
         now_s = time()
-        self.run(delete_calls_until, (now_s - self._limits.days * 86_400,))
+        self.run(delete_calls_until, (now_s - self.limits.days * 86_400,))
         yield from self.contents.remove_unused()
         self.contents.copier.expire()
         while not self.has_room(HISTORY_SHARE):
@@ -281,7 +309,7 @@ class Journal:
             bytes_by_path[path] = bytes_by_path.get(path, 0) + size
         dropped: set[bytes] = set()
         for path, contents in contents_by_path.items():
-            if bytes_by_path[path] > self._limits.bytes * GROWTH_SHARE:
+            if bytes_by_path[path] > self.limits.bytes * GROWTH_SHARE:
                 dropped.update(contents[1:-1:2])
         return dropped
 

@@ -18,7 +18,8 @@ DAMAGED = "damaged"
 
 # Thresholds, as shares of the size limit. As the database fills up, the least valuable data is given up first.
 HISTORY_SHARE = 0.6  # above this, expiry drops old versions and calls
-FIRST_SCAN_SHARE = 0.8  # above this, files that have not changed are no longer saved
+FIRST_SCAN_SHARE = 0.8  # above this, nothing is saved in the background
+SOURCE_SHARE = 0.85  # above this, files that have not changed are no longer saved
 NEW_FILE_SHARE = 0.9  # above this, new files are no longer saved
 CHANGE_SHARE = 0.95  # above this, not even changes to saved files are saved
 GROWTH_SHARE = 0.1  # this much growth triggers an expiry; also the allowance for one file's history when space is short

@@ -25,6 +25,7 @@ from claudebench.undo import history
 from claudebench.undo.authors import session_of_agent
 from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
 from claudebench.undo.open_files import OpenFiles, list_database_files
+from claudebench.undo.versions import LEFT_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -41,6 +42,7 @@ HIDDEN = "-"  # the label of a step that is not shown to the user
 _NOT_SAVED_REASONS = {
     EXCLUDED: "is never saved; install or build it again",
     FORGOTTEN: "was erased by `undo forget`",
+    LEFT_OUT: "is ignored by git, and was too large to save",
     UNSAVED: "was not saved",
 }
 # A directory that has all entries of one of these layouts is a repository: git's, or Jujutsu's.

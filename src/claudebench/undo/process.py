@@ -49,6 +49,7 @@ def _handle_request(
 def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, replies: Connection) -> None:
     """Run requests, background scans and expiries round-robin, until no request has arrived for `IDLE_S`."""
     jobs = handlers.background  # the handlers append to this list too
+    job_roots: dict[Iterator[None], bytes] = {}
     last_expiry_s = monotonic() - EXPIRE_EVERY_S
     last_request_s = monotonic()
     while jobs or monotonic() - last_request_s < IDLE_S:
@@ -67,15 +68,25 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
             journal.growth = 0
 
         if jobs:
-            job = jobs.pop(0)
-            turn_end_s = monotonic() + TURN_S
-            for _ in job:
-                if monotonic() > turn_end_s:
-                    jobs.append(job)
-                    break
+            _run_turn(handlers, job_roots)
             journal.commit()
         if journal.contents.copier.is_due and not jobs:  # scans come first, because they save the source files
             jobs.append(journal.contents.copier.copy_all())
+
+
+def _run_turn(handlers: UndoRequests, job_roots: dict[Iterator[None], bytes]) -> None:
+    """Run the first job for one turn. `job_roots` has the checkout for which each unfinished job last worked."""
+    jobs = handlers.background
+    job = jobs.pop(0)
+    job_roots.pop(job, None)
+    turn_end_s = monotonic() + TURN_S
+    is_unfinished = any(monotonic() > turn_end_s for _ in job)
+    root = handlers.take_served_root()
+    if is_unfinished:
+        jobs.append(job)
+        job_roots[job] = root
+    if root:  # all its jobs go to the back, so that a checkout with many late scans gets no more time than another
+        jobs.sort(key=lambda other: job_roots.get(other) == root)
 
 
 def main() -> None:

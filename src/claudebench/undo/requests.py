@@ -20,7 +20,7 @@ import msgspec
 from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
-from claudebench.undo.coverage import list_protection
+from claudebench.undo.coverage import DISK_FULL, CheckoutCoverage
 from claudebench.undo.gaps import GapReporter
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
@@ -37,7 +37,6 @@ OUTSIDE_ROWS_MAX = 5  # in one list, so that the user's own work does not hide t
 DIFF_BYTES_MAX = 1_000_000
 DIFF_LINES_MAX = 20_000
 TOO_SLOW = f"the checkout was not scanned within {model.WAIT_S:g} seconds"
-DISK_FULL = "the disk of the snapshots is nearly full"
 _NO_NEWLINE = "\n\\ No newline at end of file\n"
 # A target is a call in any workspace, or a task or an agent with its subagents. '' matches every target or workspace.
 _MATCHES_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
@@ -96,7 +95,8 @@ class UndoRequests:
         self._limits = limits
         self._authors = ChangeAuthors(journal)
         self._scanner = Scanner(journal, self._authors.record)
-        self.background: list[Iterator[None]] = []
+        self._coverage = CheckoutCoverage(journal, self._scanner)
+        self.background = self._scanner.background
         self.gaps = GapReporter(self.list_protection)
 
     def resume(self, tokens: set[str]) -> None:
@@ -132,6 +132,7 @@ class UndoRequests:
         call = RunningCall.locate(start, self._scanner.roots)
         if not call.roots:
             return model.CallSnapshot(is_in_checkout=False)
+        was_scanned = call.roots[0] in self._scanner.scanned_roots
         scan = self._save_before(call, until_s)
         for _ in scan:
             if monotonic() > until_s:
@@ -144,6 +145,8 @@ class UndoRequests:
             problem = TOO_SLOW
         else:
             problem = self._find_snapshot_problem(call)
+        if call.trees and was_scanned:  # late calls are normal during the first scan
+            self._coverage.count_command(call.roots[0], is_late=problem == TOO_SLOW)
 
         # The running call is stored too, so that the next snapshot process can recover it if this one is killed.
         state = msgspec.msgpack.encode((token, call))
@@ -171,9 +174,8 @@ class UndoRequests:
             return DISK_FULL
         if b"/.git/" in checkout:  # all its files would be mistaken for git's own
             return "the checkout is inside of a directory .git"
-        for path in (*call.files, *call.discarded):
-            if unsaved := self._journal.find_unsaved(path):
-                return f"{restore.relative(unsaved, checkout)[-200:]} could not be saved"
+        if unsaved := self._coverage.find_unsaved(call):
+            return f"{restore.relative(unsaved, checkout)[-200:]} could not be saved"
         return ""
 
     def end(
@@ -416,13 +418,22 @@ class UndoRequests:
 
     def list_protection(self) -> list[model.CheckoutProtection]:
         """Return the state of each known checkout that still exists. It scans nothing."""
-        return list_protection(self._journal, self._scanner)
+        return self._coverage.list_protection()
+
+    def take_served_root(self) -> bytes:
+        """Return the root that was scanned last since the previous call of this method, or b''."""
+        root = self._scanner.served_root
+        self._scanner.served_root = b""
+        return root
 
     def expire(self) -> Iterator[None]:
         """Remove unused checkouts and old calls from the journal. Checkouts expire sooner when space is short."""
         has_room = self._journal.has_room(model.FIRST_SCAN_SHARE)
         unused_max_s = self._limits.days * 86_400 if has_room else model.KEPT_S
         self._scanner.expire_roots(time() - unused_max_s)
+        has_reopened = yield from self._scanner.shares.rebalance()
+        if has_reopened:
+            self._scanner.watcher.reset()  # only a full scan finds the files that gave way
         yield from self._journal.expire()
 
     def _scan(self, workspace: str, roots: list[bytes]) -> Iterator[None]:
@@ -436,9 +447,11 @@ class UndoRequests:
 
     def _scan_for(self, call: RunningCall) -> Iterator[None]:
         """Scan what a call can change: whole trees for a shell command, and otherwise only the files that it names."""
-        yield from self._scan(call.start.workspace, call.trees)
+        scan = self._scan(call.start.workspace, call.trees)
         if call.trees:
+            yield from self._coverage.scan_with_named(call, scan)
             return
+        yield from scan
         for path, root in call.files.items():
             self._authors.begin_scan(call.start.workspace, [root])
             self._scanner.scan_file(root, path)
@@ -457,6 +470,8 @@ class UndoRequests:
         workspace = rows[0].workspace
         roots = list(dict.fromkeys(root for row in rows for root in row.roots.split(b"\0")))
         yield from self._scan(workspace, roots)
+        changes = self._journal.list_changes(calls, with_undone=True)
+        yield from self._coverage.refresh({change.path for change in changes})
         return UndoScope(calls, workspace, roots)
 
     def _describe_incomplete_snapshots(self, calls: SelectedCalls) -> list[model.UndoStep]:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 LISTED = b""  # a directory whose entries are in the journal
 UNSAVED = b"?"  # not read yet, unreadable, or over the size limit; x'3f' in SQL
 EXCLUDED = b"-"  # a directory that is never saved, such as node_modules
+LEFT_OUT = b">"  # an ignored directory over its limit, of which only named files are known; x'3e' in SQL
 FORGOTTEN = b"!"  # erased by `undo forget`; x'21' in SQL
 HASH_BYTES = 20  # the length of a copied content's id; a large file's id is longer
 

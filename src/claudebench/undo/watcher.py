@@ -100,6 +100,14 @@ class TreeWatcher:
                 with suppress(OSError):
                     self._inotify.rm_watch(descriptor)
 
+    def unwatch(self, directories: set[bytes]) -> None:
+        """Remove the watches of these directories."""
+        for descriptor, directory in list(self._directories.items()):
+            if directory in directories:
+                del self._directories[descriptor]
+                with suppress(OSError):
+                    self._inotify.rm_watch(descriptor)
+
     def reset(self) -> None:
         """Make the next scan of every tree a full scan."""
         self._roots.clear()

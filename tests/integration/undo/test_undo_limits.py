@@ -147,3 +147,21 @@ async def test_nothing_is_saved_when_it_is_off(tmp_path: Path, shop: Path) -> No
 
         assert await run_recorded(ada, "touch") == "undo is switched off"
         assert not (server.data_dir / "undo").exists()
+
+
+async def test_an_ignored_data_set_leaves_room_for_another_checkout(tmp_path: Path, shop: Path) -> None:
+    """A source file can be restored although another checkout has more ignored data than the size limit."""
+    lab = create_repository(tmp_path / "lab")
+    write_files(lab, {".gitignore": "data/\n"} | {f"data/{n}.jpg": os.urandom(100_000).hex() for n in range(50)})
+    before = read_tree(shop)
+    async with (
+        serve(tmp_path / "data", env={"CLAUDEBENCH_UNDO_MAX_MB": "4", **PATIENT_SNAPSHOTS}) as server,
+        server.client(workspace="w", token=server.operator_token) as client,
+    ):
+        await (await Developer(client, lab).join()).execute("touch a")
+        async with (await Developer(client, shop).join()).calling("Bash", {"command": "make"}):
+            write_files(shop, {"src/app.py": ""})
+
+        await undo(client, (await list_calls(client))[0]["id"])
+
+    assert read_tree(shop) == before
