@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.model.undo_model import SharedCheckout
 
-from claudebench.undo import watcher
+from claudebench.undo import merging, watcher
 from claudebench.undo.authors import ChangeAuthors
 from claudebench.undo.journal import Journal
 from claudebench.undo.plan import UndoPlanner
@@ -22,8 +22,8 @@ UNDOS = 12  # in a run
 CHECKED = {"restore", "remove", "merge", "skip", "undone undos", "edits taken back", "all taken back"}
 _list_changes = Journal.list_changes
 _record = ChangeAuthors.record
-FAULTS: dict[str, tuple[type, str, Any]] = {
-    "a merge takes the old version": (UndoPlanner, "_merge", lambda _, *versions: versions[-1].content),
+FAULTS: dict[str, tuple[object, str, Any]] = {
+    "a merge takes the old version": (merging, "_merge", lambda _, *versions: versions[-1].content),
     "each of two commands counts as the only author": (
         Journal,
         "list_changes",

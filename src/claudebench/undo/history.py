@@ -30,7 +30,7 @@ GIT_FILE_BYTES_MAX = 10_000_000
 HEAD = re.compile(rb"/\.git/((worktrees|modules)/(?!.*/(logs|refs)/).*/)?HEAD$")
 _REFERENCE_FILE = re.compile(rb"(?P<git_dir>.*/\.git)/(?P<name>packed-refs|refs/(?:heads|tags)/.*)", re.DOTALL)
 _PACKED_REFERENCE = re.compile(rb"^([0-9a-f]+) (refs/(?:heads|tags)/(?!.*\.\.)\S+)$", re.MULTILINE)
-_REFLOG_LINE = re.compile(rb"^([0-9a-f]+) ([0-9a-f]+) .*> (\d+) \S+\t?(.*)\n", re.MULTILINE)
+_REFLOG_LINE = re.compile(rb"^([0-9a-f]+) ([0-9a-f]+) [^>\n]*> (\d+) \S++\t?(.*)\n", re.MULTILINE)
 
 
 class LostReference(NamedTuple):
@@ -130,27 +130,28 @@ def _find_lost_branches_and_tags(git_dir: bytes, old_files: dict[bytes, bytes], 
             yield LostReference(git_dir, label, detail, old_commit, {restored_name: old_commit + b"\n"})
 
 
-def find_previous_head(
-    journal: Journal, changes: list[SavedChange], root: bytes, ignored_commands: tuple[bytes, ...] = ()
-) -> bytes:
-    """Return the commit that was checked out in `root` before a call moved HEAD, or b'' if HEAD did not move.
+def find_previous_head(journal: Journal, changes: list[SavedChange], root: bytes) -> bytes:
+    """Return the commit that was checked out in `root` before a call's `changes` moved HEAD, or b'' if they did not."""
+    for move in list_saved_moves(journal, changes, root):
+        # An id of only zeros means that there was no commit before.
+        if move.old_commit != move.new_commit and move.old_commit.strip(b"0"):
+            return move.old_commit
+    return b""
 
-    `changes` are the call's changes, newest first. The result is also b'' if only `ignored_commands` moved HEAD.
-    """
+
+def list_saved_moves(journal: Journal, changes: list[SavedChange], root: bytes) -> list[ReflogEntry]:
+    """Return the entries that a call's `changes` (newest first) have appended to the reflog of HEAD in `root`."""
     _, is_worktree, worktree_git_dir = _read_git_file(root + b"/.git").strip().partition(b"gitdir: ")
     git_dir = worktree_git_dir if is_worktree else b".git"
     reflog_path = os.path.realpath(os.path.join(root, git_dir, b"logs/HEAD"))
     reflog_changes = [change for change in changes if change.path == reflog_path]
     if not reflog_changes:
-        return b""
+        return []
     reflog_after = journal.read(reflog_changes[0].new) or b""
-    reflog_before = journal.read(reflog_changes[-1].old) or b""
-    new_entries = _parse_reflog(reflog_after.removeprefix(reflog_before))
-    # An id of only zeros means that there was no commit before.
-    moves = [entry for entry in new_entries if entry.old_commit != entry.new_commit and entry.old_commit.strip(b"0")]
-    if all(move.message.startswith(ignored_commands) for move in moves):
-        return b""
-    return moves[0].old_commit
+    reflog_before = journal.read(reflog_changes[-1].old)
+    if reflog_before is None or not reflog_after.startswith(reflog_before):  # the repository is new, or was replaced
+        return []
+    return parse_reflog(reflog_after.removeprefix(reflog_before))
 
 
 def find_lost_objects(journal: Journal, changes: list[SavedChange], lost: list[LostReference]) -> Iterator[SavedChange]:
@@ -196,14 +197,14 @@ def _is_reachable(git_dir: bytes, commit: bytes, *, start: bytes) -> bool:
     return False
 
 
-def _parse_reflog(reflog: bytes) -> list[ReflogEntry]:
+def parse_reflog(reflog: bytes) -> list[ReflogEntry]:
     """Parse a reflog's well-formed lines, oldest first."""
     return [ReflogEntry(match.group(), *match.groups()) for match in _REFLOG_LINE.finditer(reflog)]
 
 
 def _parse_stashes(reflog: bytes | None) -> dict[bytes, ReflogEntry]:
     """Return the entries of the stash reflog, by the stash's commit."""
-    return {entry.new_commit: entry for entry in _parse_reflog(reflog or b"")}
+    return {entry.new_commit: entry for entry in parse_reflog(reflog or b"")}
 
 
 def _parse_packed_references(content: bytes) -> dict[bytes, bytes]:

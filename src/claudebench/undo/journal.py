@@ -4,6 +4,7 @@
 - `changes`: each change of a path, with its old and new version. `undone_by` is the change that reverted it.
 - `calls` and `authors`: the tool calls and undos, and which of them may have made each change.
 - `confirmed_calls`: the calls that are known to have been running when their changes happened.
+- `heads`: how git's HEAD moved during each call.
 - `contents`: compressed file contents, by their git blob id.
 
 The contents of large files are kept beside the database, by the package `large`.
@@ -74,6 +75,9 @@ CREATE TABLE IF NOT EXISTS authors (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 CREATE TABLE IF NOT EXISTS confirmed_calls (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
+CREATE TABLE IF NOT EXISTS heads (
+    call INT REFERENCES calls ON DELETE CASCADE, checkout BLOB, start BLOB, record BLOB, PRIMARY KEY (call, checkout)
+);
 """
 # The old contents that may be dropped to save space, by path and oldest first. It excludes current contents, and both
 # sides of the changes that are most likely to be undone: a deletion, or a cut to less than half the size.

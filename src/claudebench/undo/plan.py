@@ -12,18 +12,16 @@ from __future__ import annotations
 
 import os
 import stat
-import subprocess
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from textwrap import shorten
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.machine.commits import CommittedFiles
 from claudebench.undo import history
 from claudebench.undo.authors import session_of_agent
+from claudebench.undo.git.own_changes import GitWork, OwnWork
 from claudebench.undo.journal import ABSENT, EXCLUDED, FORGOTTEN, LISTED, UNSAVED, FileVersion, is_within
+from claudebench.undo.merging import revert, squash_consecutive
 from claudebench.undo.open_files import OpenFiles, list_database_files
 from claudebench.undo.versions import LEFT_OUT
 
@@ -34,7 +32,6 @@ if TYPE_CHECKING:
     from claudebench.undo.model import Action, UndoSelection
     from claudebench.undo.scanner import Scanner
 
-MERGE_WITHIN_S = 10
 COMMAND_CHARACTERS_MAX = 60
 MOVED_LINES_MIN = 5  # two files can share fewer lines by chance
 WRITES = ("restore", "remove", "merge", "history")  # the actions that change the disk
@@ -107,7 +104,7 @@ class UndoPlanner:
         self._lease_holders = selection.leased
         self._with_unsure = selection.with_unsure
         self._steps: dict[bytes, FileStep] = {}
-        self._unsure_steps: list[FileStep] = []  # for paths that also have a step in `_steps`
+        self._remarks: list[FileStep] = []  # about changes that stay; their path can be in `_steps` too
         self.cancelled: list[SavedChange] = []
         self.only = {path for name in selection.only for path in self.locate(name)}
         self.agents = {call.agent for call in calls.values() if call.agent}
@@ -130,29 +127,63 @@ class UndoPlanner:
     def plan(self) -> list[FileStep]:
         """Return all steps of the undo, including the skipped ones."""
         changes = self._journal.list_changes(self._calls)
-        risks = self._find_risks(changes)
-        changes_by_path = self._select_changes(changes)
-        for path in sorted(changes_by_path, reverse=True):  # entries before their directory
-            if step := self._plan_path(path, changes_by_path[path], risks.get(path, "")):
-                self._steps[path] = step
+        self._plan_own_work(changes)
         if not self.only:
             for step in self._plan_history(changes):
                 self._steps.setdefault(step.path, step)
 
         self._fall_back_to_earlier_copies()
         self._keep_open_files(list(self._steps.values()))
-        self._unsure_steps = [step for step in self._unsure_steps if self._steps[step.path].writes]
+        self._remarks = [step for step in self._remarks if step.action != "unsure" or self._steps[step.path].writes]
 
         # Skipping or adding one step can affect others, so repeat these checks until nothing changes.
         previous_writes = None
         while True:
             writes = [step for step in self._steps.values() if step.writes]
             if writes == previous_writes:
-                return [*self._steps.values(), *self._unsure_steps]
+                return [*self._steps.values(), *self._remarks]
             self._keep_databases_whole(writes)
             self._keep_moved_files(writes)
             self._plan_directories(writes)
             previous_writes = writes
+
+    def _plan_own_work(self, changes: list[SavedChange]) -> None:
+        """Add a step for each path that the calls themselves have changed. Changes that git has brought stay."""
+        risks = self._find_risks(changes)
+        changes_by_path = self._select_changes(changes)
+        # A clone or worktree that the calls have created goes as a whole, with everything that they pulled into it.
+        created = [change.path for change in changes if change.old == ABSENT]
+        new_checkouts = tuple(path.removesuffix(b".git") for path in created if path.endswith(b"/.git"))
+        with closing(GitWork(self._journal, self._calls, self._is_reverted)) as git_work:
+            for path in sorted(changes_by_path, reverse=True):  # entries before their directory
+                current = self._find_current_version(path)
+                work = OwnWork(changes_by_path[path])
+                if not path.startswith(new_checkouts):
+                    work = git_work.subtract(path, work.changes, current)
+                step = None
+                if work.risk:
+                    step = self._plan_file(path, work.changes, work.risk)
+                elif work.changes:
+                    step = self._plan_path(path, work.changes, risks.get(path, ""))
+                if step:
+                    self._steps[path] = step
+                    if step.action == "merge" and path in git_work.changed_paths:
+                        step.detail = "keeps what git brought"
+                if work.absence:
+                    self._remarks.append(FileStep("skip", path, current, current, work.absence))
+
+        if kept_count := len(git_work.changed_paths - self._steps.keys()):
+            checkout = next(iter(self._calls.values())).checkout
+            files = "1 file" if kept_count == 1 else f"{kept_count} files"
+            detail = f"{files} that only git changed, as in a pull or a switch; use git to go back"
+            self._remarks.append(FileStep("skip", checkout, ABSENT, ABSENT, detail))
+
+    def _is_reverted(self, change: SavedChange) -> bool:
+        """Return whether the undo may revert a change, as far as its authorship is concerned."""
+        if not change.is_unclear or self.only or self._with_unsure:
+            return True
+        # Restoring a deleted or emptied file destroys nothing, whoever has erased it.
+        return self._erases(change)
 
     def _select_changes(self, changes: list[SavedChange]) -> dict[bytes, list[SavedChange]]:
         """Return the changes that are reverted file by file, grouped by path.
@@ -180,32 +211,9 @@ class UndoPlanner:
     def _find_risks(self, changes: list[SavedChange]) -> dict[bytes, str]:
         """Return the paths that are too risky to revert unless the user names them, each with the reason."""
         risks: dict[bytes, str] = {}
-        for call_id, call in self._calls.items():
-            call_changes = self._journal.list_changes([call_id])
-            risks |= _find_possible_renames(call_changes, self._is_unsaved)
-            risks |= self._find_files_changed_by_git(call_changes, call.checkout)
+        for call_id in self._calls:
+            risks |= _find_possible_renames(self._journal.list_changes([call_id]), self._is_unsaved)
         risks |= self._find_files_in_shared_checkouts(changes)
-        return risks
-
-    def _find_files_changed_by_git(self, changes: list[SavedChange], root: bytes) -> dict[bytes, str]:
-        """Return the files that git replaced when one call moved HEAD, as in `git switch`, each with a reason to skip.
-
-        An undo does not move HEAD back, so reverting these files would mix two commits in the checkout.
-        """
-        commit = history.find_previous_head(self._journal, changes, root, ignored_commands=(b"commit", b"reset"))
-        if not commit:
-            return {}
-        risks = {}
-        reason = f"git changed it when c-{changes[0].call} left commit {commit[:7].decode()}"
-        with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # damage can raise any error
-            for change in changes:
-                if change.is_history:
-                    continue
-                blob = commits.find_blob(os.fsdecode(change.path[len(root) + 1 :]), commit)
-                matched_commit = blob == change.old.content.hex()  # both are '' if the file did not exist
-                cannot_compare = bool(blob) and not change.old.is_copied
-                if matched_commit or cannot_compare:
-                    risks[change.path] = reason
         return risks
 
     def _find_files_in_shared_checkouts(self, changes: list[SavedChange]) -> dict[bytes, str]:
@@ -230,22 +238,20 @@ class UndoPlanner:
         if not unsure:
             return self._plan_file(path, changes, risk)
         remark = self._describe_doubt(unsure[0])
-        # Restoring a deleted or emptied file destroys nothing, whoever has erased it.
-        unsure = [change for change in unsure if not self._erases(change)]
-        if not unsure or self.only or self._with_unsure:
+        unsure = [change for change in unsure if not self._is_reverted(change)]
+        if not unsure:
             step = self._plan_file(path, changes, risk)
             if step and not step.detail:
                 step.detail = remark
             return step
 
         doubt = self._describe_doubt(unsure[0])
-        kept_ids = {change.id for change in unsure}
-        certain = [change for change in changes if change.id not in kept_ids]
+        certain = [change for change in changes if self._is_reverted(change)]
         step = self._plan_file(path, certain, risk) if certain else None
         if step and step.writes:
             if step.action == "merge":
                 step.detail = "keeps the changes that others may have made"
-            self._unsure_steps.append(FileStep("unsure", path, step.current, step.current, doubt, unsure))
+            self._remarks.append(FileStep("unsure", path, step.current, step.current, doubt, unsure))
             return step
 
         # Offer the path only if naming it would revert it. Otherwise, the obstacle is the more useful message.
@@ -306,12 +312,12 @@ class UndoPlanner:
         The action becomes `lost` if an old version is unavailable, `skip` on a conflict, and `merge` if somebody's
         later change is preserved.
         """
-        for change in _squash_consecutive(step.changes):
+        for change in squash_consecutive(step.changes):
             if problem := self._check_restorable(change.old, step):
                 step.action = "lost"
                 step.detail = problem
                 return
-            target = self._revert(step.target, change.old, change.new)
+            target = revert(self._journal, step.target, change.old, change.new)
             if target is None:
                 step.skip(self._describe_conflict(step))
                 return
@@ -378,51 +384,6 @@ class UndoPlanner:
             elif writer:
                 step.skip(writer.describe_with_remedy())
 
-    def _revert(self, current: FileVersion, old: FileVersion, new: FileVersion) -> FileVersion | None:
-        """Return `current` without the change from `old` to `new`, or None if a later change conflicts."""
-        # An undo that is killed while it swaps a file and a directory leaves neither of them.
-        may_be_half_replaced = current == ABSENT and new.is_directory != old.is_directory
-        if current in (new, old) or may_be_half_replaced:
-            return old
-
-        have_same_type = stat.S_IFMT(new.mode) == stat.S_IFMT(current.mode) == stat.S_IFMT(old.mode)
-        if not have_same_type:
-            directory_can_stay = current.is_directory and (old.is_directory or old == ABSENT)
-            return current if directory_can_stay else None
-
-        # The mode and the content are reverted separately. A later change to either one is preserved.
-        mode = old.mode if current.mode == new.mode else current.mode
-        if current.is_directory or old.content in (new.content, current.content):
-            return FileVersion(mode, current.content)
-        content = old.content if current.content == new.content else self._merge(current, new, old)
-        if not content or content == UNSAVED:
-            return None
-        return FileVersion(mode, content)
-
-    def _merge(self, current: FileVersion, base: FileVersion, other: FileVersion) -> bytes:
-        """Apply the difference between `base` and `other` to `current` with a three-way merge, and save the result.
-
-        Return its content id, UNSAVED if it does not fit, or b'' if the versions cannot be merged.
-        """
-        texts = {
-            "current": self._journal.read(current),
-            "base": self._journal.read(base),
-            "other": self._journal.read(other),
-        }
-        if None in texts.values() or not stat.S_ISREG(current.mode):
-            return b""
-        # In this environment, git finds no repository and reads no configuration.
-        environment = {"PATH": os.environ.get("PATH", os.defpath), "GIT_DIR": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
-        with suppress(OSError, subprocess.SubprocessError), TemporaryDirectory(dir=self._journal.folder) as folder:
-            for name, text in texts.items():
-                Path(folder, name).write_bytes(text or b"")
-            command = ("git", "merge-file", "--stdout", "current", "base", "other")
-            merged = subprocess.run(  # noqa: S603 - a fixed command
-                command, cwd=folder, env=environment, capture_output=True, check=True, timeout=MERGE_WITHIN_S
-            )
-            return self._journal.save(merged.stdout)
-        return b""
-
     def _describe_conflict(self, step: FileStep) -> str:
         """Explain to the user which later change prevents a step."""
         author = self._journal.find_last_author(step.path, ignored_calls=self._calls) or "you"
@@ -485,7 +446,7 @@ class UndoPlanner:
     def _find_unrestored_lines(self) -> list[tuple[bytes, set[bytes]]]:
         """Return the path and the removed lines of each change that the undo leaves in place, except small edits."""
         unrestored = []
-        for step in (*self._steps.values(), *self._unsure_steps):
+        for step in (*self._steps.values(), *self._remarks):
             if step.writes:
                 continue
             for change in step.changes:
@@ -576,20 +537,6 @@ def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> t
             if all(os.path.lexists(path) and path not in deleted_paths for path in required_paths):
                 prefixes.append(directory + b"/")
     return tuple(prefixes)
-
-
-def _squash_consecutive(changes: list[SavedChange]) -> list[SavedChange]:
-    """Combine one path's consecutive changes (newest first): A -> B and B -> C become A -> C.
-
-    A result A -> A is dropped, unless A was not saved: two unsaved versions look equal but may differ.
-    """
-    squashed: list[SavedChange] = []
-    for change in changes:
-        if squashed and squashed[-1].old == change.new:
-            squashed[-1] = squashed[-1]._replace(old=change.old)
-        else:
-            squashed.append(change)
-    return [change for change in squashed if change.new != change.old or change.old.content in _NOT_SAVED_REASONS]
 
 
 def is_real_directory(path: bytes) -> bool:

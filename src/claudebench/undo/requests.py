@@ -22,6 +22,7 @@ from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
 from claudebench.undo.coverage import DISK_FULL, CheckoutCoverage
 from claudebench.undo.gaps import GapReporter
+from claudebench.undo.git import heads
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.losses import describe_loss
 from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlanner
@@ -151,6 +152,7 @@ class UndoRequests:
         # The running call is stored too, so that the next snapshot process can recover it if this one is killed.
         state = msgspec.msgpack.encode((token, call))
         call.id = self._journal.add_call(start.workspace, start.agent, start.summary, call.roots, running=state)
+        heads.record_start(self._journal, call.id, call.roots)
         if problem:
             self._journal.update_call(call.id, not_saved=problem)
         self._authors.running[token] = call
@@ -197,6 +199,7 @@ class UndoRequests:
         if has_run:
             yield from self._scan_for(call)
         del self._authors.running[token]
+        heads.record_end(self._journal, call.id)
         if not is_late:
             # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
             yield from self._authors.confirm(call, since_s if has_run else time())

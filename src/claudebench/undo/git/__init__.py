@@ -1,0 +1,1 @@
+"""Separates the work of an agent from what git did to a checkout. No git command runs on the checkout."""
