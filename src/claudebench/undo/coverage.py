@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.undo.journal import is_within
 from claudebench.undo.model import WAIT_S, CheckoutProtection, LeftOutFolder
 from claudebench.undo.restore import relative
-from claudebench.undo.versions import UNSAVED
+from claudebench.undo.versions import ABSENT, UNSAVED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -68,6 +68,14 @@ class CheckoutCoverage:
                 yield
         if discards:
             yield from scanner.catch_up(lambda path: any(self._reaches(paths, path) for paths in discards))
+
+    def read_moved(self, call: RunningCall) -> Iterator[None]:
+        """Read the deferred files that an ended call may have moved. Without their content, they would look lost."""
+        if self._scanner.has_deferred_changes:
+            changes = self._journal.list_changes([call.id])
+            deleted_names = {os.path.basename(change.path) for change in changes if change.new == ABSENT}
+            moved = {change.path for change in changes if os.path.basename(change.path) in deleted_names}
+            yield from self._scanner.catch_up(moved.__contains__)
 
     def refresh(self, paths: set[bytes]) -> Iterator[None]:
         """Bring the paths of an undo up to date, including those that wait in a backlog or are left out."""

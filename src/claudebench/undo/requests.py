@@ -199,6 +199,7 @@ class UndoRequests:
         if has_run:
             yield from self._scan_for(call)
         del self._authors.running[token]
+        yield from self._coverage.read_moved(call)
         heads.record_end(self._journal, call.id)
         if not is_late:
             # A call that has not run counts as starting now, so none of the changes so far are attributed to it.

@@ -186,6 +186,11 @@ class Scanner:
 
     # -- the backlog
 
+    @property
+    def has_deferred_changes(self) -> bool:
+        """Whether a recorded change still lacks its new content."""
+        return any(backlog.changed for backlog in self._backlogs.values())
+
     def catch_up(self, is_needed: Callable[[bytes], bool]) -> Iterator[None]:
         """Save some paths of the backlogs now."""
         for backlog in list(self._backlogs.values()):

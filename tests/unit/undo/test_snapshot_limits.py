@@ -18,9 +18,10 @@ import pytest
 from tests.support.undo import write_files
 
 from claudebench.undo import contents, journal, process
+from claudebench.undo.coverage import DISK_FULL
 from claudebench.undo.journal import Journal
 from claudebench.undo.model import GROWTH_SHARE, CallStart, UndoLimits
-from claudebench.undo.requests import DISK_FULL, UndoRequests
+from claudebench.undo.requests import UndoRequests
 from claudebench.undo.scanner import Scanner
 
 if TYPE_CHECKING:

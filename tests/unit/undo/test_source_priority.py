@@ -69,7 +69,7 @@ class SmallSnapshots(LocalSnapshots):
     def list_changed(self) -> set[str]:
         """Return the names of all working files with a recorded change."""
         paths = self.journal.run("SELECT path FROM changes WHERE NOT is_history")
-        return {os.path.basename(path).decode() for (path,) in paths}
+        return {path.decode().rpartition("/")[2] for (path,) in paths}
 
 
 @pytest.fixture(params=["watched", "scanned"])
@@ -238,6 +238,18 @@ def test_bulk_is_copied_after_the_command(
     snapshots.undo("ada", "photos")
 
     assert not (lab / "photos").exists()
+
+
+def test_moved_bulk_is_read_at_once(snapshots: SmallSnapshots, lab: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Moved files have their content when the command is checked for losses, however many there are."""
+    monkeypatch.setattr(backlog, "GROUP_BYTES", IMAGE_BYTES)
+    write_images(lab / "photos")
+    snapshots.settle(lab)
+
+    with snapshots.command(lab):
+        (lab / "photos").rename(lab / "images")
+
+    assert all(map(snapshots.is_saved, lab.glob("images/*")))
 
 
 def test_the_biggest_checkout_gives_way(snapshots: SmallSnapshots, lab: Path, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from dulwich.config import ConfigFile
 from dulwich.ignore import read_ignore_patterns, translate
 
 from claudebench.machine.repository import CONFIG_BYTES
-from claudebench.undo.priorities.tracked import TrackedFiles, read_git_file, read_regular_file
+from claudebench.undo.priorities.tracked import IndexNames, find_index, read_git_file, read_regular_file
 
 RULE_FILES = (b"/.gitignore", b"/.git/info/exclude")
 PATTERN_BYTES_MAX = 500
@@ -66,7 +66,7 @@ class DirectoryRules(NamedTuple):
     """What applies to the entries of one directory."""
 
     root: bytes  # the innermost root that contains it, or b''
-    tracked: TrackedFiles | None = None  # None inside `.git` and outside any root
+    tracked: IndexNames | None = None  # None inside `.git` and outside any root
     patterns: tuple[tuple[bytes, IgnorePatterns], ...] = ()  # each with its directory, innermost first
     is_matched: bool = False  # a pattern ignores the directory or one of its parents
     ignored_folder: bytes = b""  # the ignored folder that it is or lies in
@@ -166,7 +166,7 @@ class GitIgnores:
 def _read_checkout_rules(root: bytes, checkout: bytes) -> DirectoryRules:
     texts = (read_git_file(checkout, b"info/exclude"), _read_user_patterns(checkout))
     patterns = tuple((checkout, _compile(text)) for text in texts if text)
-    return _add_gitignore(DirectoryRules(root, TrackedFiles(checkout), patterns), checkout)
+    return _add_gitignore(DirectoryRules(root, find_index(checkout), patterns), checkout)
 
 
 def _add_gitignore(rules: DirectoryRules, directory: bytes) -> DirectoryRules:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from claudebench.machine.repository import CONFIG_BYTES, SMALL_FILE_BYTES, find_git_directory
@@ -45,14 +46,12 @@ def read_git_file(checkout: bytes, name: bytes) -> bytes:
     return b""
 
 
-class TrackedFiles:
+class IndexNames:
     """The files in a checkout's index, and their directories. The index is read on demand, and again if it changes."""
 
-    def __init__(self, checkout: bytes) -> None:
+    def __init__(self, checkout: bytes, index: bytes) -> None:
         self._checkout = checkout
-        pointer = read_regular_file(checkout + b"/.git", SMALL_FILE_BYTES)  # in a linked worktree or a submodule
-        git_dir = pointer.removeprefix(b"gitdir:").strip() or b".git"
-        self._index = os.path.join(checkout, git_dir, b"index")
+        self._index = index
         self._signature = 0
         self._hashes: set[int] = set()  # of the relative paths, which would take more memory
 
@@ -81,6 +80,16 @@ class TrackedFiles:
                     self._hashes.add(hash(path))
                     path = path.rpartition(b"/")[0]
                     remaining_bytes -= len(path)
+
+
+_open_index = lru_cache(maxsize=16)(IndexNames)  # a change of the ignore rules must not make it read the index again
+
+
+def find_index(checkout: bytes) -> IndexNames:
+    """Return the names in a checkout's index."""
+    pointer = read_regular_file(checkout + b"/.git", SMALL_FILE_BYTES)  # in a linked worktree or a submodule
+    git_dir = pointer.removeprefix(b"gitdir:").strip() or b".git"
+    return _open_index(checkout, os.path.join(checkout, git_dir, b"index"))
 
 
 def _list_names(index: bytes, id_bytes: int) -> Iterator[bytes]:
