@@ -32,6 +32,21 @@ async def check_looks(page: Page) -> None:
         assert await page.evaluate("document.documentElement.scrollWidth") <= width
 
 
+async def check_unsure_files(page: Page, ada: Developer) -> None:
+    """Check that a script's changes are kept until the user includes them."""
+    dialog = page.get_by_role("dialog")
+    async with ada.calling("Bash", {"command": "python rewrite_all.py"}):
+        write_files(ada.checkout, {"run.sh": "rewritten\n"})
+    await page.get_by_role("button", name="Undo all").click()
+    await expect(dialog.get_by_role("listitem").filter(has_text="run.sh")).to_contain_text("unsure")
+    await expect(dialog.get_by_role("button", name="Change")).to_be_hidden()
+    await check_looks(page)
+    await dialog.get_by_role("button", name="Include unsure files").click()
+    await dialog.get_by_role("button", name="Change 1 file").click()
+    await expect(dialog.get_by_role("status")).to_contain_text("Done: 1 file changed")
+    assert (ada.checkout / "run.sh").read_text() == "echo\n"
+
+
 async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path: Path) -> None:
     """Losses and calls appear without a reload. An undo changes only what its preview has shown."""
     shop = create_shop(tmp_path / "shop")
@@ -83,14 +98,4 @@ async def test_a_person_takes_back_a_call_and_a_task(browser: Browser, tmp_path:
         await page.keyboard.press("Escape")
         await expect(page.locator("#saved").get_by_text("Undone")).to_have_count(3)
         await check_looks(page)
-
-        async with ada.calling("Bash", {"command": "python rewrite_all.py"}):
-            write_files(shop, {"run.sh": "rewritten\n"})
-        await page.get_by_role("button", name="Undo all").click()
-        await expect(dialog.get_by_role("listitem").filter(has_text="run.sh")).to_contain_text("unsure")
-        await expect(dialog.get_by_role("button", name="Change")).to_be_hidden()
-        await check_looks(page)
-        await dialog.get_by_role("button", name="Include unsure files").click()
-        await dialog.get_by_role("button", name="Change 1 file").click()
-        await expect(dialog.get_by_role("status")).to_contain_text("Done: 1 file changed")
-        assert (shop / "run.sh").read_text() == "echo\n"
+        await check_unsure_files(page, ada)

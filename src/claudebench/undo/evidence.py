@@ -158,6 +158,8 @@ class CallEvidence:
             for change in changes:
                 if any(_was_in_git(commits, blob, began_s) for blob in self._list_blob_ids(change)):
                     self._mark(change)
+                    if self._call.discards(change.path):  # this rules out the commands that merely ran at the same time
+                        self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
                 yield
 
     def _list_blob_ids(self, change: SavedChange) -> Iterator[str]:

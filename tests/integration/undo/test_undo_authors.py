@@ -99,6 +99,19 @@ def test_reformatting_belongs_to_the_edit(snapshots: LocalSnapshots, shop: Path)
     assert {step.path: step.action for step in snapshots.undo("ada").steps} == {"new.py": "remove", "run.sh": "unsure"}
 
 
+def test_a_stash_beside_another_command_is_certain(snapshots: LocalSnapshots, shop: Path) -> None:
+    """If only the `pop` were certain, the undo would remove the user's uncommitted lines."""
+    before = read_tree(shop)
+    with snapshots.calling(shop, "bob", "make"), snapshots.calling(shop, command="git stash"):
+        run(shop, "git stash -q")
+    with snapshots.calling(shop, command="git stash pop"):
+        run(shop, "git stash pop -q")
+
+    snapshots.undo("ada")
+
+    assert read_tree(shop) == before
+
+
 def test_erased_files_return_with_a_remark(snapshots: LocalSnapshots, shop: Path) -> None:
     """Files that a script deleted or emptied are restored, also after the agent has written them again."""
     before = read_tree(shop)
@@ -128,7 +141,7 @@ async def test_a_save_during_tests_is_kept(ada: Developer, operator: RawClient, 
 
 async def test_a_worker_owns_its_worktree(agents: RawClient, operator: RawClient, shop: Path) -> None:
     """In the private worktree of a task, the changes of any script are the agent's."""
-    git(shop, "worktree", "add", "--quiet", str(worktree := shop.with_name(f"shop{SUFFIX}") / "t-1"))
+    git(shop, "worktree", "add", "--quiet", str(worktree := shop.with_name("shop.worktrees") / "t-1"))
     call: dict[str, Any] = {"tool": "Bash", "params": {"command": "make"}, "sessionId": "worker", "cwd": str(worktree)}
     await agents.call("hook.pre_tool", **call, workerTask="t-1")
     write_files(worktree, {"run.sh": "rewritten\n"})

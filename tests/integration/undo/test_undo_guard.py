@@ -48,7 +48,7 @@ async def test_own_saved_work_is_discarded_freely(ada: Developer, shop: Path) ->
 
 
 async def test_own_output_is_discarded_freely(ada: Developer, shop: Path) -> None:
-    """New files of the agent's scripts need no evidence, but an unsure change of a committed file keeps the question."""
+    """A script's new files need no evidence, but an unsure change of a committed file keeps the question."""
     commit_all(shop)
     async with ada.calling("Bash", {"command": "make"}):
         write_files(shop, {"dist/app.js": LINES, "scratch.txt": "x\n"})
