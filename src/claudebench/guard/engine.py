@@ -1,4 +1,4 @@
-"""Decides whether a tool call may run. The decision depends on the rules and the call only, and needs no network.
+"""Decides whether a tool call may run. The decision depends on the rules, the call and the files that it names.
 
 A hit is a rule that matched, with the command that it matched. A call's effects are the files that it would change: the
 server uses them to protect other agents' work and to take snapshots.
@@ -17,6 +17,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from claudebench.core.telemetry.secret_names import MASK
+from claudebench.guard.agent_scripts.runs import SCRIPT_STEPS_MAX, ScriptRuns
+from claudebench.guard.agent_scripts.writes import find_written_scripts
 from claudebench.guard.confinement.escapes import find_escape
 from claudebench.guard.facts.changed_files import FILES_MAX, ChangedFiles, runs_here
 from claudebench.guard.facts.tools import (
@@ -50,11 +53,13 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand
 
 _NAME = re.compile(r"[\w.+-]+")
+_MASKED_WORD = re.compile(rf"{re.escape(MASK)}[^\s`]*")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # for one check
 REWRITES_MAX = 4  # for one command line, which limits the recursion for nested wrappers
 FILE_HITS_MAX = 8  # with more hits, `file_use` is not computed, because that matches every hit again
+SCRIPT_QUESTIONS_MAX = 20  # commands of scripts that a question lists
 QUOTED_COMMAND_MAX = 120  # characters
 # The rules about discarding uncommitted work, with their built-in actions.
 DISCARD_RULES = {"unsaved-work": "warn", "unsaved-files": "warn", "unsaved-everything": "ask"}
@@ -136,7 +141,7 @@ class Guard:
     def _decide_cached(self, call: ToolCall, rules: RuleSet) -> Decision:
         """Decide a call, reusing the decision on an equal one. A result that depends on the disk is not cached."""
         kind = kind_of(call.tool, call.params)
-        if call.worktree:  # its links can change between calls
+        if call.worktree or call.scripts:  # links and scripts can change between calls
             return _decide(call, kind, self._context(call, rules, []))
         if kind == "other" and not (rules.has_rules_for(call.tool) or _may_have_effects(call)):
             return ALLOW
@@ -154,7 +159,8 @@ class Guard:
     def _context(self, call: ToolCall, rules: RuleSet, checked: list[CheckedText]) -> _DecisionContext:
         """Create the state for one decision. The checks append each text that they examine to `checked`."""
         paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories, call)
-        return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked)
+        runs = ScriptRuns(call, paths) if call.scripts else None
+        return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked, runs)
 
     def _find_cached(self, key: tuple[object, ...]) -> Decision | None:
         with self._lock:
@@ -174,7 +180,7 @@ def _cache_key(call: ToolCall, version: str) -> tuple[object, ...] | None:
     params = msgspec.json.encode(call.params, order="sorted")
     if len(params) > CACHED_PARAMS_BYTES_MAX:
         return None
-    return call.tool, params, call.cwd, call.home, call.root, version
+    return call.tool, params, call.cwd, call.home, call.root, call.shares_files, version
 
 
 class _DecisionContext(NamedTuple):
@@ -186,6 +192,7 @@ class _DecisionContext(NamedTuple):
     language: Language
     effects: _EffectsBuilder
     checked: list[CheckedText]
+    runs: ScriptRuns | None  # None if the call names no script that an agent wrote
     rewrites: int = 0  # how often the current command line has been rewritten
 
 
@@ -264,16 +271,32 @@ def _decide(call: ToolCall, kind: Kind, context: _DecisionContext) -> Decision:
     if call.worktree and (decision.decision != "deny" or context.rules.mode == "watch"):
         scripts = [checked.script for checked in context.checked if checked.script]
         if escape := find_escape(call, call.worktree, scripts, context.rules):
-            return _decision_of(escape, line="\n".join(lines_of(call.params)), language=context.language)
+            texts = [*lines_of(call.params), *(context.runs.texts if context.runs else ())]
+            return _decision_of(escape, line="\n".join(texts), language=context.language)
     if context.rules.load_error and decision.decision != "deny":
         reason = f"every call needs approval: a rules file cannot be loaded: {context.rules.load_error}. Tell the user."
         decision = Decision("ask", reason, "rules-unreadable", severity="high")
     elif decision.decision == "ask":
         decision = _with_cause(decision, call, context)
     effects = context.effects.build() if decision.decision != "deny" else None
+    if effects or (context.runs and decision.decision == "ask"):
+        effects = _with_scripts(effects or SharedEffects(), call, kind, context)
     if effects and (decision.warnings or decision.decision == "ask"):
         return _with_discards(decision, effects, context)
     return msgspec.structs.replace(decision, effects=effects) if effects else decision
+
+
+def _with_scripts(effects: SharedEffects, call: ToolCall, kind: Kind, context: _DecisionContext) -> SharedEffects:
+    """Add the scripts that a call writes, and describe those that it runs for the user who may have to approve it."""
+    commands = [command for checked in context.checked if checked.script for command in checked.script.commands]
+    if written := find_written_scripts(call, kind, commands, context.paths):
+        effects = msgspec.structs.replace(effects, written_scripts=written)
+    if not context.runs:
+        return effects
+    questions = list(context.runs.questions)
+    if len(questions) > SCRIPT_QUESTIONS_MAX:
+        questions[SCRIPT_QUESTIONS_MAX:] = [f"and {len(questions) - SCRIPT_QUESTIONS_MAX} more commands"]
+    return msgspec.structs.replace(effects, script_versions=context.runs.versions, script_questions=tuple(questions))
 
 
 def _with_discards(decision: Decision, effects: SharedEffects, context: _DecisionContext) -> Decision:
@@ -315,6 +338,8 @@ def _with_cause(decision: Decision, call: ToolCall, context: _DecisionContext) -
     has_doubts = any(
         checked.script.uncertain or checked.script.unchecked for checked in context.checked if checked.script
     )
+    if context.runs:
+        because = _hide_whole_secrets(masked(because), find_hidden_secrets("\n".join(context.runs.texts), "bash"))
     file_use = ""
     if not has_doubts and len(hits) <= FILE_HITS_MAX:
         causes = {
@@ -425,6 +450,8 @@ def _malformed(problem: str) -> Decision:
 def _decide_line(line: str, context: _DecisionContext) -> Decision:
     """Check one command line. `modified` of the decision is the rewritten line."""
     decision = _decide_commands(line, context)
+    if context.runs and decision.decision in ("allow", "ask"):  # a rewrite has checked the scripts of its new line
+        decision = _decide_scripts(line, decision, context.runs, context)
     missing = find_missing_directory(line, context.paths) if decision.decision != "deny" else None
     if missing is None:
         return decision
@@ -435,6 +462,49 @@ def _decide_line(line: str, context: _DecisionContext) -> Decision:
         return decision
     problem = f"there is no directory {masked(directory)}, so the commands after `cd` run in the current one"
     return msgspec.structs.replace(in_cwd, reason=f"{problem}: {in_cwd.reason}")
+
+
+def _decide_scripts(line: str, decision: Decision, runs: ScriptRuns, context: _DecisionContext) -> Decision:
+    """Return the stricter of the decision on a line and the decision on the agent's scripts that it runs."""
+    script = runs.expand(line, context.language)
+    if script is None:
+        return decision
+    text = "\n".join((line, *runs.texts))
+    matches = context.rules.match_script(script, context.paths, context.tool, SCRIPT_STEPS_MAX)
+    hits = [_without_rewrite(hit) for hit in matches if hit.command]
+    if script.is_partial or len(hits) < len(matches):  # a hit without a command reports code that was not checked
+        script = msgspec.structs.replace(script, unchecked=script.unchecked or ("all of the script",))
+    describe = partial(match_reason.describe_command_match, script, context.paths)
+    context.checked.append(CheckedText(line, script, hits, describe))
+    if asked := [hit.command for hit in hits if hit.command and hit.rule.action == "ask" and not hit.rule.shared]:
+        secrets = find_hidden_secrets(text, context.language)
+        runs.questions.update({_quote_command(command, secrets): None for command in asked})
+    for command in script.commands:
+        if not command.is_exempt:
+            context.effects.changed.add_command(command)
+    context.effects.writes.add_script(script)
+    decision = _with_hits(decision, context.effects.defer_shared_hits(hits, text), text, context.language)
+    if script.unchecked and decision.allow:
+        unchecked = _decide_unchecked(script, decision.warnings, context)
+        return msgspec.structs.replace(unchecked, fail_mode=decision.fail_mode)
+    return decision
+
+
+def _without_rewrite(hit: Hit) -> Hit:
+    """Turn a rewrite into a question, because the guard does not edit script files."""
+    if hit.rule.action != "rewrite":
+        return hit
+    return Hit(msgspec.structs.replace(hit.rule, action="ask", reason=NOT_REMOVED), hit.command)
+
+
+def _decide_unchecked(script: ShellScript, warnings: tuple[str, ...], context: _DecisionContext) -> Decision:
+    """Return a question about unchecked code in strict mode, and otherwise allow it with one more warning."""
+    unchecked = f"the guard cannot check {masked(' and '.join(script.unchecked[:3]))}."
+    if context.rules.mode == "strict":
+        reason = f"{unchecked} Use commands that it can read, or the user must approve this one."
+        return Decision("ask", reason, UNCHECKED, warnings=warnings, severity="medium")
+    warning = f"{unchecked} Make sure that it changes nothing outside this repository."
+    return Decision("allow", warnings=(*warnings, warning))
 
 
 def _decide_commands(line: str, context: _DecisionContext) -> Decision:
@@ -463,11 +533,10 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
     if strictest and strictest.rule.action in ("deny", "ask"):
         return _decision_of(strictest, warnings, line, context.language)
     if script.unchecked:
-        unchecked = f"the guard cannot check {masked(' and '.join(script.unchecked[:3]))}."
-        if context.rules.mode == "strict":
-            reason = f"{unchecked} Use commands that it can read, or the user must approve this one."
-            return Decision("ask", reason, UNCHECKED, warnings=warnings, severity="medium")
-        warnings = (*warnings, f"{unchecked} Make sure that it changes nothing outside this repository.")
+        unchecked = _decide_unchecked(script, warnings, context)
+        if not unchecked.allow:
+            return unchecked
+        warnings = unchecked.warnings
     if script.uncertain:
         doubts = masked("; ".join(script.uncertain[:3]))
         reason = f"the guard cannot tell what this command line runs: {doubts}. Use plain commands and literal names."
@@ -513,8 +582,15 @@ def _quote_command(command: ShellCommand, secrets: set[str]) -> str:
         or " ".join(masked_words(command.words))
         or " ".join(f"{redirect.operator} {redirect.target}" for redirect in command.redirects)
     )
+    if command.origin:
+        text = f"{masked(command.origin.script)}, line {command.origin.number}: {_hide_whole_secrets(text, secrets)}"
     text = "".join(char if char.isprintable() else "?" for char in hide_secrets(text, secrets))
     return text if len(text) <= QUOTED_COMMAND_MAX else text[: QUOTED_COMMAND_MAX - 3] + "..."
+
+
+def _hide_whole_secrets(text: str, secrets: set[str]) -> str:
+    """Mask each secret up to the end of its word. Masking code stops at characters such as `&`, which keys can have."""
+    return _MASKED_WORD.sub(MASK, hide_secrets(text, secrets))
 
 
 def _remove_wrappers(line: str, script: ShellScript, hits: list[Hit], context: _DecisionContext) -> Decision:

@@ -33,6 +33,14 @@ class TaskWorktree(msgspec.Struct, frozen=True):
     repository: str = ""  # of the task's issue or pull request, such as `acme/shop`
 
 
+class WrittenScript(msgspec.Struct, frozen=True):
+    """A file that an agent has written, and that may be a shell script."""
+
+    path: str  # absolute, on the agent's machine
+    text: str  # as far as the agent's calls show it
+    original: str = ""  # its text before the agent's first change, if the server could read it
+
+
 class ToolCall(msgspec.Struct, frozen=True):
     """A tool call that has not run yet."""
 
@@ -47,6 +55,8 @@ class ToolCall(msgspec.Struct, frozen=True):
     own_workspace: str = ""  # the session's workspace, as determined by the server
     own_instance: str = ""
     worktree: TaskWorktree | None = None  # to which the call is confined
+    scripts: tuple[WrittenScript, ...] = ()  # written by earlier calls; empty unless this call names one of them
+    shares_files: bool = False  # the caller has the server's files and rights, so scripts may be read from disk
 
     @property
     def texts(self) -> list[str]:
@@ -129,6 +139,9 @@ class SharedEffects(msgspec.Struct, frozen=True):
     destroyed: tuple[tuple[str, str], ...] = ()  # `discarded` without stashes; the kind `ignored` is for `git clean -x`
     # The reasons that no longer apply once a snapshot exists. None if no rule about discards matched.
     discard_reasons: tuple[str, ...] | None = None
+    written_scripts: tuple[WrittenScript, ...] = ()  # as they will be after the call
+    script_versions: tuple[str, ...] = ()  # the name and hash of each `WrittenScript` that it runs
+    script_questions: tuple[str, ...] = ()  # their commands that need approval, each with its line
 
     @property
     def concerns_others(self) -> bool:

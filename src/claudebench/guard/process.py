@@ -124,7 +124,7 @@ class GuardProcess:
     def decide(self, call: ToolCall, rules: RuleSet | None = None) -> Decision | Awaitable[Decision]:
         """Return the decision of the guard on a call, or an awaitable one. Never raises."""
         rules = rules or self._guard.rules
-        if rules.is_quick and is_quick(call):
+        if rules.is_quick and not call.scripts and is_quick(call):
             return self._guard.decide(call, rules)
         return self._decide(call, rules)
 

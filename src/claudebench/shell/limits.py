@@ -25,6 +25,8 @@ ALTERNATIVES_MAX = 7  # combinations of earlier values of variables
 TRAP_RUNS_MAX = 16  # with different values
 READS_MAX = 16  # lines consumed by `read`
 
+SCRIPTS_FACTOR = 4  # multiplies the limits of a line that is parsed together with script files
+
 TOKENS_MAX = 2048  # in one text of cmd or fish
 SUBSTITUTIONS_MAX = 16  # inside each other in such a text
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Literal
 
 import msgspec
@@ -43,6 +44,18 @@ class Redirect(msgspec.Struct, frozen=True, gc=False):
         return ">" in self.operator and not (self.operator == ">&" and self.target.strip("0123456789-") == "")
 
 
+class ScriptLine(msgspec.Struct, frozen=True, gc=False):
+    """The line of a script file that contains a command."""
+
+    script: str  # the file's name
+    number: int
+    text: str
+
+
+ScriptFinder = Callable[[str, str], list[tuple[str, str]]]
+"""Takes a path and its directory, as in a `ShellCommand`. Returns the name and text of each script that it may mean."""
+
+
 class ShellCommand(msgspec.Struct, frozen=True, gc=False):
     """A simple command after expansion.
 
@@ -66,6 +79,8 @@ class ShellCommand(msgspec.Struct, frozen=True, gc=False):
     recursive: bool = False  # a function that calls itself in the background
     unknown_variables: tuple[str, ...] = ()  # names of the variables in its words whose value the line does not show
     written: str = ""  # the text, if the words are a translation: "ri x -Recurse" for `rm -r x`
+    origin: ScriptLine | None = None  # None if the command is in the command line itself
+    is_exempt: bool = False  # it is only context for the other commands, so no rule applies to it
     program: str = ""  # the first word without its directory; set by the class itself, since it is read very often
 
     def __post_init__(self) -> None:
@@ -89,4 +104,5 @@ class WrittenFile(msgspec.Struct):
     texts: list[str] = []  # `UNKNOWN` replaces parts that are known only at run time
     originals: list[str] = []  # files that it is a copy of, or a link to
     executable: bool = False
+    replaced_paths: set[str] = set()  # those that the line overwrites rather than appends to
     target: str = ""  # of a link

@@ -12,7 +12,7 @@ from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdi
 from claudebench.shell.grammar import GRAMMAR
 from claudebench.shell.languages.powershell import is_cmdlet, visit_powershell
 from claudebench.shell.limits import LINE_BYTES_MAX
-from claudebench.shell.model import Language, ShellCommand, ShellScript, has_unknown
+from claudebench.shell.model import Language, ScriptFinder, ShellCommand, ShellScript, has_unknown
 from claudebench.shell.programs.other_shells import visit_other_shell
 from claudebench.shell.scope import Scope
 from claudebench.shell.visitor import SYNTAX_ERROR, ParseState, Visitor
@@ -37,11 +37,18 @@ def parse(line: str, language: Language = "bash") -> ShellScript:
     return _parse_cached(line, language) if len(line) <= CACHED_CHARS_MAX else _parse(line, language)
 
 
-def _parse(line: str, language: Language) -> ShellScript:
+def parse_with_scripts(line: str, language: Language, find_scripts: ScriptFinder) -> ShellScript:
+    """Return the commands of a line and of the script files that it runs, as far as `find_scripts` provides them."""
+    return _parse(line, language, find_scripts)
+
+
+def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = None) -> ShellScript:
     """Parse a line without the cache. Bash that looks like fish or PowerShell is also read in that language."""
     if len(line[: LINE_BYTES_MAX + 1].encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX:
         return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes",), is_partial=True)
-    state = ParseState()
+    state = ParseState(find_scripts=find_scripts)
+    if find_scripts:
+        state.extend_limits()
     visitor = Visitor(line, state, Scope(), GRAMMAR)
     if language != "bash":
         _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), language))
@@ -64,7 +71,7 @@ def _parse(line: str, language: Language) -> ShellScript:
 
 def parse_words(words: Sequence[str], outer: ShellCommand) -> ShellScript:
     """Return the commands that `words` would run as a command, if the command `outer` ran them."""
-    state = ParseState()
+    state = ParseState(origin=outer.origin)
     command = CommandBuilder(
         words=[ExpandedWord(word, sure=not has_unknown(word)) for word in words],
         assignments=list(outer.assignments),

@@ -7,6 +7,7 @@ handlers return to the visitor for nested nodes, and the visitor finds the next 
 from __future__ import annotations
 
 from contextlib import contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -18,6 +19,7 @@ from claudebench.shell.limits import (
     EXPANDED_CHARS_MAX,
     LINE_BYTES_MAX,
     PARSER_WORK_MAX,
+    SCRIPTS_FACTOR,
     SOURCE_BYTES_MAX,
     STEPS_MAX,
     VALUE_SOURCES_MAX,
@@ -27,13 +29,15 @@ from claudebench.shell.model import (
     NUSHELL_CODE,
     UNKNOWN,
     IndexRange,
+    ScriptFinder,
+    ScriptLine,
     ShellCommand,
     WrittenFile,
     resolve_directory,
 )
 from claudebench.shell.quoting import mark_braces, mark_quoted, mark_separators
 from claudebench.shell.scope import UNKNOWN_VALUE, VariableValue
-from claudebench.shell.syntax.nodes import FunctionDefinition, LiteralText
+from claudebench.shell.syntax.nodes import FunctionDefinition, LiteralText, start_of
 from claudebench.shell.syntax.statement_parser import parse_bash
 
 if TYPE_CHECKING:
@@ -76,6 +80,26 @@ class ParseState(msgspec.Struct):
     depth: int = 0
     files: dict[str, WrittenFile] = {}  # by name, see `written_files`
     active_scripts: list[tuple[str, ...]] = []  # see `follow_written_script`
+    find_scripts: ScriptFinder | None = None  # for script files that exist before the line runs
+    origin: ScriptLine | None = None  # of the statement that is being visited
+    commands_max: int = COMMANDS_MAX
+
+    def extend_limits(self) -> None:
+        """Allow `SCRIPTS_FACTOR` times the work of a line, by starting the counters below zero."""
+        extra = SCRIPTS_FACTOR - 1
+        self.parser_work -= extra * PARSER_WORK_MAX
+        self.steps -= extra * STEPS_MAX
+        self.chars -= extra * EXPANDED_CHARS_MAX
+        self.bytes -= extra * SOURCE_BYTES_MAX
+        self.commands_max += extra * COMMANDS_MAX
+
+    @contextmanager
+    def at_origin(self, origin: ScriptLine | None) -> Iterator[None]:
+        """Attribute the commands of this block to a line of a script."""
+        before = self.origin
+        self.origin = origin
+        yield
+        self.origin = before
 
     def mark_uncertain(self, reason: str) -> None:
         """Add a reason why the recorded commands may be incomplete or wrong, so that the guard asks the user."""
@@ -113,7 +137,7 @@ class ParseState(msgspec.Struct):
     def exceeds_step_limit(self) -> bool:
         """Count a step, and return whether the line has used up its work."""
         self.steps += 1
-        if self.steps <= STEPS_MAX and self.chars <= EXPANDED_CHARS_MAX and len(self.commands) <= COMMANDS_MAX:
+        if self.steps <= STEPS_MAX and self.chars <= EXPANDED_CHARS_MAX and len(self.commands) <= self.commands_max:
             return False
         self.mark_partial("it is too complex")
         return True
@@ -278,6 +302,25 @@ class Visitor:
             if at_exit or trap.runs_after_commands:
                 trap.run(self)
         self.scope.traps = traps
+
+
+class ScriptVisitor(Visitor):
+    """A visitor of a script file, which records the line of each command."""
+
+    name = ""  # of the file
+
+    @cached_property
+    def _lines(self) -> list[str]:
+        return self.code.split("\n")
+
+    def visit_statement(self, node: Statement) -> bool:
+        """Visit a statement. One without a position belongs to the line of the statement around it."""
+        start = start_of(node)
+        if start < 0:
+            return super().visit_statement(node)
+        index = self.code.count("\n", 0, start)
+        with self.state.at_origin(ScriptLine(self.name, index + 1, self._lines[index])):
+            return super().visit_statement(node)
 
 
 class _Subshell:

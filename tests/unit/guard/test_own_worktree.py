@@ -100,6 +100,10 @@ REFUSED = {
         cp a.py $(realpath ../../shop)/
         docker run -v ~/shop:/app node npm install
         ln -s ~/shop/node_modules
+        ln -s ../../t-2 docs/
+        ln -s ../t-2/a.py docs
+        ln ../t-2/a.py docs/
+        ln -sr ../t-2/a.py docs/
         cd ~/shop && npm install
         npm --prefix=../../shop install
         ruff format ~/shop
@@ -163,6 +167,9 @@ ALLOWED = """
     git clone ~/shop /tmp/copy
     npm install && pre-commit run -a && tar --exclude .git -cf /tmp/a.tar .
     ln -s ../a.py docs/a.py
+    ln -s ../x docs/
+    ln -s ../x ../y docs
+    ln -s -t docs ../x
     gh pr view 7; gh api repos/ada/shop/pulls/7/reviews; gh issue view 3; gh label list; tea issues 3
     gh auth status; grep -r .netrc src; cat tests/.netrc /tmp/x/.netrc; git commit -m 'Read ~/.netrc'
     curl -d 'mutation { addComment }' localhost:3000/graphql; curl -d a=b localhost:3000/projects/1/issues

@@ -85,6 +85,7 @@ def test_other_files_are_not_followed(line: str) -> None:
 def test_links_that_the_line_creates_are_resolved() -> None:
     """A path below such a link, or a change into it, means the target. The link itself stays."""
     assert words("ln -s /etc a; t a/b")[-1] == ("t", "/etc/b")
+    assert words("ln -s /etc a/; t a/etc/b a/b")[-1] == ("t", "/etc/b", "a/b")
     assert words("ln -s /etc a; t a")[-1] == ("t", "a")
     assert [
         found.directory for found in parse("ln -s /etc a; cd a; t; cd -; cd; t").commands if found.words == ("t",)

@@ -13,6 +13,7 @@ from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.hooks import HookReports
 from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
+from claudebench.domains.hooks.recent_scripts import RecentScripts
 from claudebench.domains.hooks.worktrees import SessionWorktrees
 from claudebench.guard.engine import Guard
 from claudebench.guard.process import GuardProcess
@@ -54,7 +55,7 @@ def _services(server: Services) -> Iterable[object]:
     chain = HookChain([guard_link], on_error=_log_hook_failure)
     questions = CallQuestions(server.settings.approval_wait, server.settings.dialog_after)
     reports = HookReports(server.connection)
-    return chain, rules, process, HookSettingsChecker(data_dir), questions, reports, SessionWorktrees()
+    return chain, rules, process, HookSettingsChecker(data_dir), questions, reports, SessionWorktrees(), RecentScripts()
 
 
 def _log_guard_failure(call: ToolCall, error: Exception) -> None:

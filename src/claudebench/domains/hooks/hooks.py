@@ -33,6 +33,7 @@ from claudebench.domains.hooks import model as requests
 from claudebench.domains.hooks.chain import HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.questions import AgentDialog, CallQuestions, describe_for_dialog
+from claudebench.domains.hooks.recent_scripts import RecentScripts
 from claudebench.domains.hooks.saving import SERIAL_AGENTS, CallSaving, name_author, name_call
 from claudebench.domains.hooks.worktrees import SessionWorktrees
 from claudebench.domains.leases.model import GIVE_BACK, NOT_CHECKED, WAIT
@@ -228,6 +229,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     questions: CallQuestions,
     snapshots: Snapshots,
     worktrees: SessionWorktrees,
+    scripts: RecentScripts,
 ) -> requests.HookDecision:
     """Decide whether an agent may run a tool call: allow, deny, ask or rewrite."""
     started = perf_counter_ns()
@@ -235,7 +237,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     rule_set, root, _ = await rules.load(_choose_rules_folder(request.cwd, context.identity))
     worktree = await worktrees.find(request.worker_task, request, context) if request.worker_task else None
-    call = _tool_call(request, context.identity.worktree or root, context, worktree)
+    call = scripts.attach(_tool_call(request, context.identity.worktree or root, context, worktree), context.caller)
     # A halt or a used-up budget denies the call. Otherwise the guard and the apps' hooks decide.
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached)
@@ -256,8 +258,8 @@ async def pre_tool(  # noqa: PLR0917 - the services
     decision = ALLOW if is_watching else _require_recording(verdict, call, spool)
     dialog_kind: Dialog = request.dialog if request.can_ask else "none"
     dialog = AgentDialog(dialog_kind, request.wait_ms, is_unattended=request.worker_task is not None)
-    if request.worker_task and decision.reason:  # a worker's agent cannot wait for a file: it exits after its turn
-        decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
+    if decision.reason:
+        decision = _complete_objection(decision, request, effects)
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
         question = questions.ask(decision, call, dialog, context)
@@ -269,14 +271,14 @@ async def pre_tool(  # noqa: PLR0917 - the services
         decision = await deny_halted(request, context, halts) or decision
     if saving:
         summary = summary | saving.finish(decision)
+    if effects and effects.written_scripts and decision.decision != "deny":
+        scripts.remember(effects.written_scripts, context.caller)
     questions.remember(call, request.tool_use_id, decision, context, is_approved=must_ask and decision.allow)
     chain.decisions[decision.decision] += 1
     # Record the decision as an event, then reply.
-    if is_watching and decision.allow and verdict.decision != "allow":
-        fields = _decision_payload(request, summary, verdict, rule_set.version, took_us)
-        payload = _encode(fields | {"decision": "allow", "wouldBe": verdict.decision})
-    else:
-        payload = _encode(_decision_payload(request, summary, decision, rule_set.version, took_us))
+    is_waived = is_watching and decision.allow and verdict.decision != "allow"
+    fields = _decision_payload(request, summary, verdict if is_waived else decision, rule_set.version, took_us)
+    payload = _encode(fields | {"decision": "allow", "wouldBe": verdict.decision} if is_waived else fields)
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
     recorded = await (stored if decision.decision == "allow" else _wait_briefly(stored))
     reply = _decision_reply(decision, rule_set.version, recorded=recorded)
@@ -417,7 +419,17 @@ def _tool_call(
         own_workspace=context.workspace,
         own_instance=context.metadata.instance_id,
         worktree=worktree,
+        shares_files=context.caller.is_local and not context.caller.identity.task,
     )
+
+
+def _complete_objection(decision: Decision, request: requests.PreTool, effects: SharedEffects | None) -> Decision:
+    """Adapt a decision's advice to the agent, and add the call's effects to a question."""
+    if request.worker_task and decision.reason:  # a worker's agent cannot wait for a file: it exits after its turn
+        decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
+    if decision.decision == "ask":  # whatever causes the question, it is also about the scripts that the call runs
+        decision = msgspec.structs.replace(decision, effects=effects)
+    return decision
 
 
 def _drop_repeated_warnings(

@@ -176,7 +176,7 @@ class CallQuestions:
         answer = await context.call(
             "approval.request",
             tool=call.tool,
-            params=call.params,
+            params=_params_with_scripts(call, asked.decision),
             cwd=call.cwd or "",
             agent=call.agent or "",
             reason=asked.decision.consequence,
@@ -240,7 +240,17 @@ class CallQuestions:
 def describe_for_dialog(asked: Decision) -> str:
     """Return the text that a user reads in the permission dialog of an agent, beside the call."""
     rule = asked.rule_id and f"(ClaudeBench rule: {asked.rule_id})"
-    return " ".join(filter(None, (asked.consequence, rule, _describe_file_approval(asked))))
+    commands = [f"[{command}]" for command in asked.effects.script_questions] if asked.effects else []
+    return " ".join(filter(None, (asked.consequence, *commands, rule, _describe_file_approval(asked))))
+
+
+def _params_with_scripts(call: ToolCall, asked: Decision) -> object:
+    """Add the scripts that a call runs to its parameters, which the user reads and to which an answer is bound."""
+    effects = asked.effects
+    if not effects or not effects.script_versions:
+        return call.params
+    params = call.params if isinstance(call.params, dict) else {"command": call.params}
+    return {**params, "scripts that an agent wrote": "\n".join(effects.script_questions + effects.script_versions)}
 
 
 def _describe_file_approval(asked: Decision) -> str:

@@ -43,6 +43,8 @@ def find_escape(call: ToolCall, worktree: TaskWorktree, scripts: Sequence[ShellS
     places = Places(call, worktree)
     is_shell = kind_of(call.tool, call.params) == "shell"
     for rule, command in _check_call(call, scripts, rules, places):
+        if command and command.is_exempt:
+            continue
         # The command line of another tool is a guess from its name, such as `git diff unstaged`.
         if rule and (is_shell or rule is not refusals.ALIAS):
             reason = rule.reason.format(worktree=worktree.path)
@@ -86,7 +88,7 @@ def _check_script(script: ShellScript, places: Places) -> Iterator[tuple[Rule | 
     local = [command for command in script.commands if runs_here(command)]
     variables = dict(assignment for command in local for assignment in command.assignments)
     places.distrusts_unknown = any(_prints_shared_path(command, places) for command in local)
-    if detaches_agent(local, places):
+    if detaches_agent([command for command in local if not command.is_exempt], places):
         yield refusals.DETACHED, None
     last_cd = ""
     for command in script.commands:

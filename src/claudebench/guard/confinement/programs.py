@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from claudebench.guard.confinement import refusals
 from claudebench.guard.confinement.places import Place
+from claudebench.guard.facts.argv import read_arguments
 from claudebench.guard.facts.changed_files import PathChange, named_changes, sources_and_target
 from claudebench.guard.facts.writes import only_reads
 from claudebench.shell.model import UNKNOWN, has_unknown
@@ -106,9 +107,19 @@ def _changed_by_copy(command: ShellCommand) -> Iterator[PathChange]:
     for source in sources:
         yield PathChange(target, copy_of=source)
         if is_link and not has_unknown(source):
-            yield PathChange(join(dirname(target), source))
+            yield PathChange(join(_base_of_link(command, target, len(sources)), source))
         if "--remove-source-files" in command.words:
             yield PathChange(source)
+
+
+def _base_of_link(command: ShellCommand, target: str, source_count: int) -> str:
+    """Return the folder against which a link's source is resolved. For `ln -s`, it is the link's own folder."""
+    arguments = read_arguments(command.words, ())
+    is_symbolic = any(arguments.has(option, abbreviated=True) for option in ("-s", "--symbolic"))
+    is_converted = any(arguments.has(option, abbreviated=True) for option in ("-r", "--relative"))
+    if not is_symbolic or is_converted:
+        return ""
+    return target if source_count > 1 else dirname(target)
 
 
 def detaches_agent(commands: list[ShellCommand], places: Places) -> bool:

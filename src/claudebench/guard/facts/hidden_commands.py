@@ -77,7 +77,7 @@ def find_hidden_commands(script: ShellScript, programs: ProgramNames) -> Iterato
     for position, command in enumerate(script.commands):
         words = command.words
         start = first_argument(words)
-        if not start:  # 0 means that no argument can hide a command
+        if not start or command.is_exempt:  # 0 means that no argument can hide a command
             continue
         candidates = [
             index

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.guard import regex
-from claudebench.guard.conditions.budget import BudgetExceeded, DecisionBudget
+from claudebench.guard.conditions.budget import STEPS_MAX, BudgetExceeded, DecisionBudget
 from claudebench.guard.conditions.call_conditions import ToolCallContext, matches_call, matches_file
 from claudebench.guard.conditions.script_context import ScriptContext
 from claudebench.guard.facts.hidden_commands import find_hidden_commands, find_unknown_commands
@@ -97,9 +97,11 @@ class RuleSet:
         """The rules of all files."""
         return self.rules + (self.repository.rules if self.repository else ())
 
-    def match_script(self, script: ShellScript, paths: PathClassifier, tool: str = "Bash") -> list[Hit]:
-        """Return the rules that match commands of the script."""
-        context = ScriptContext(script, paths)
+    def match_script(
+        self, script: ShellScript, paths: PathClassifier, tool: str = "Bash", steps: int = STEPS_MAX
+    ) -> list[Hit]:
+        """Return the rules that match commands of the script, within a budget of `steps`."""
+        context = ScriptContext(script, paths, DecisionBudget(steps))
         hits = _collect_hits(
             chain(
                 self._command_hits(script.commands, context, tool),
@@ -108,11 +110,13 @@ class RuleSet:
         )
         if NUSHELL_CODE in script.uncertain:
             hits.append(Hit(NUSHELL_RULE))
-        return hits + self.repository.match_script(script, paths, tool) if self.repository else hits
+        return hits + self.repository.match_script(script, paths, tool, steps) if self.repository else hits
 
     def _command_hits(self, commands: Iterable[ShellCommand], context: ScriptContext, tool: str) -> Iterator[Hit]:
         """Yield a hit for each rule that matches a command, applies to the tool and has no exception for it."""
         for command in commands:
+            if command.is_exempt:
+                continue
             for rule in self._command_index.matching_rules(command, context):
                 exceptions = self.exceptions.get(rule.id, ())
                 if rule.covers(tool) and not any(exception.covers(command, context) for exception in exceptions):

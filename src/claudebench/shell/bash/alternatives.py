@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import islice, product
 from typing import TYPE_CHECKING
 
-from claudebench.shell.limits import ALTERNATIVES_MAX, COMMANDS_MAX, STEPS_MAX
+from claudebench.shell.limits import ALTERNATIVES_MAX, STEPS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,7 +28,8 @@ def each_alternative(
     choices = ((value.text, *value.others) for value in ambiguous.values())
     other_combinations = islice(product(*choices), 1, None)  # the caller has already visited the first
     for count, texts in enumerate(other_combinations, 1):
-        is_half_spent = visitor.state.steps > STEPS_MAX // 2 or len(visitor.state.commands) > COMMANDS_MAX // 2
+        state = visitor.state
+        is_half_spent = state.steps > STEPS_MAX // 2 or len(state.commands) > state.commands_max // 2
         if is_half_spent or count > ALTERNATIVES_MAX:
             if names_program:
                 visitor.state.mark_uncertain("a program name is known only at run time")

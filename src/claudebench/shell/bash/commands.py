@@ -19,8 +19,11 @@ from claudebench.shell.bash.redirects import add_redirect
 from claudebench.shell.bash.task_files import follow_tasks
 from claudebench.shell.bash.words import expand_word
 from claudebench.shell.bash.written_files import (
+    earlier_scripts,
+    interpreter_of,
     interpreters_of,
     is_program,
+    name_of,
     note_output,
     originals_of,
     resolve_link,
@@ -139,6 +142,18 @@ def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
     _follow_program(visitor, command)
     if visitor.state.files:
         _use_written_files(visitor, command)
+    if visitor.state.find_scripts:
+        _follow_earlier_program(visitor, command)
+
+
+def _follow_earlier_program(visitor: Visitor, command: CommandBuilder) -> None:
+    """Follow a shell script that was written before this line and is run by its name, as in `./a.sh`."""
+    path = command.words[0].text
+    if "/" not in path and not path.endswith(".sh"):
+        return
+    for interpreter in {interpreter_of(text) or ("sh",) for _, text in earlier_scripts(visitor, path)}:
+        if name_of(interpreter[0]) in SHELLS:
+            shell(visitor, replace(command, words=[*map(ExpandedWord, interpreter), *command.words]))
 
 
 def _follow_program(visitor: Visitor, command: CommandBuilder) -> None:
@@ -247,6 +262,7 @@ def add_command(visitor: Visitor, command: CommandBuilder) -> None:
         unknown_variables=command.unknown_variables,
         recursive=scope.background and bool(command.words) and command.words[0].text in visitor.state.call_stack,
         written=command.written,
+        origin=visitor.state.origin,
     )
     visitor.state.commands.append(recorded)
     if recorded.redirects:

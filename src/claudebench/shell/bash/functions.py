@@ -63,6 +63,8 @@ def _may_follow(visitor: Visitor, function: FunctionDefinition, arguments: Argum
 
 def visit_uncalled_functions(state: ParseState) -> None:
     """Visit the functions that the line defines but never calls, because a later line may call them."""
+    if state.find_scripts and not state.unchecked:  # all calls in the scripts are known
+        return
     for name in list(state.functions):
         for visitor, function in state.functions[name]:
             if id(function) not in state.visited_functions:

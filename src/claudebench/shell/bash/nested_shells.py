@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from claudebench.shell.bash.written_files import texts_of
+from claudebench.shell.bash.written_files import earlier_scripts, name_of, texts_of
 from claudebench.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
 from claudebench.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
 from claudebench.shell.model import (
@@ -28,7 +28,7 @@ from claudebench.shell.quoting import insert_variables
 from claudebench.shell.scope import ARGUMENTS, UNKNOWN_VALUE, Scope, VariableValue, array_value
 from claudebench.shell.translators.cmd_code import cmd_to_bash
 from claudebench.shell.translators.fish_code import fish_to_bash
-from claudebench.shell.visitor import Visitor
+from claudebench.shell.visitor import ScriptVisitor, Visitor
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -73,11 +73,13 @@ def visit_nested_script(
     same_shell: bool = False,
     arguments: Sequence[ExpandedWord] | None = None,
     lenient: bool = False,
+    file_name: str = "",
 ) -> None:
     """Visit shell code that a command runs. Code for fish and cmd is translated first. Nushell code is uncertain.
 
     With `same_shell` the code runs in the current shell. Otherwise it inherits the exported variables and gets
     `arguments`, beginning with `$0`. With `lenient`, unknown text is accepted in the arguments of read-only programs.
+    `file_name` names the script file that contains the code, if any.
     """
     name = command.name if command.words else "assignment"
     if name == "nu":
@@ -107,7 +109,10 @@ def visit_nested_script(
         wrapper_spans=tuple((wrapper, None) for wrapper, _ in command.wrapper_spans),
         value_sources=command.value_sources,
     )
-    nested = Visitor(text, visitor.state, scope, visitor.grammar, nested=visitor.nested + 1, outer=outer)
+    visitor_type = ScriptVisitor if file_name else Visitor
+    nested = visitor_type(text, visitor.state, scope, visitor.grammar, nested=visitor.nested + 1, outer=outer)
+    if isinstance(nested, ScriptVisitor):
+        nested.name = file_name
     nested.visit_script()
     if not same_shell:
         nested.run_traps(at_exit=True)
@@ -177,13 +182,22 @@ def shell(visitor: Visitor, command: CommandBuilder) -> None:
         _follow_code(visitor, word, command, command.words[index + 1 :])
     elif kind == "stdin":
         follow_stdin_script(visitor, command, [command.words[0], *command.words[index:]])
-    elif word is not None and word.substitutions != EMPTY_RANGE:
+    elif word is not None and _is_generated(visitor, word):
         # The script comes from another command, as in `bash <(curl ...)`.
         _check_generated_code(visitor, word.substitutions)
     elif word is not None and word.text.startswith(_DESCRIPTORS):
         visitor.state.mark_uncertain("a shell reads commands from a file descriptor")
-    elif word is not None and visitor.state.files:
+    elif word is not None and not _only_checks_syntax(command.words[1:index]):
         follow_written_script(visitor, word.text, command, command.words[index:])
+
+
+def _only_checks_syntax(options: Sequence[ExpandedWord]) -> bool:
+    return [option.text for option in options] == ["-n"]
+
+
+def _is_generated(visitor: Visitor, word: ExpandedWord) -> bool:
+    """Whether a word is a command's output, rather than a known script such as `$(dirname "$0")/lib.sh`."""
+    return word.substitutions != EMPTY_RANGE and not earlier_scripts(visitor, word.text)
 
 
 def follow_written_script(
@@ -194,22 +208,22 @@ def follow_written_script(
     *,
     same_shell: bool = False,
 ) -> None:
-    """Visit a script that the line wrote before.
+    """Visit a script that the line wrote before, or that `find_scripts` provides.
 
     Unclear code in it counts as unchecked rather than uncertain, because existing scripts are not checked either.
     """
     files = visitor.state.files
     active = visitor.state.active_scripts
-    for text in texts_of(files, path):
+    written = [(name_of(path), text) for text in texts_of(files, path)]
+    for name, text in (*earlier_scripts(visitor, path), *written):
         # Skip a recursive call, unless its arguments differ or more text has been written since.
         text_count = sum(len(file.texts) for file in files.values())
         call = (str(text_count), text, *(word.text for word in arguments or ()))
         if call not in active:
             active.append(call)
-            with visitor.state.unchecked_if_uncertain(f"the script {path}"):
-                visit_nested_script(
-                    visitor, insert_variables(text), command, same_shell=same_shell, arguments=arguments
-                )
+            with visitor.state.unchecked_if_uncertain(f"the script {name if has_unknown(path) else path}"):
+                code = insert_variables(text)
+                visit_nested_script(visitor, code, command, same_shell=same_shell, arguments=arguments, file_name=name)
             active.pop()
 
 
@@ -247,6 +261,9 @@ def follow_stdin_script(
         follow_written_script(visitor, stdin.file, command.without_input(), arguments)
     elif stdin.unknown or stdin.source != EMPTY_RANGE:
         _check_generated_code(visitor, stdin.source)
+        match visitor.state.commands[slice(*stdin.source)]:
+            case [ShellCommand(words=("cat", path))]:
+                follow_written_script(visitor, path, command.without_input(), arguments)
 
 
 def _check_generated_code(visitor: Visitor, source: IndexRange) -> None:
@@ -272,19 +289,26 @@ def evaluate(visitor: Visitor, command: CommandBuilder) -> None:
 
 
 def source_file(visitor: Visitor, command: CommandBuilder) -> None:
-    """Handle `source` and `.`. A file is visited only if the line wrote it."""
+    """Handle `source` and `.`. A file is visited only if its text is known."""
     words = _operands(command.words)
     if not words:
         return
     word = words[0]
-    if word.substitutions != EMPTY_RANGE:
+    if _is_generated(visitor, word):
         _check_generated_code(visitor, word.substitutions)
     elif word.text in _STDIN_FILES:
         follow_stdin_script(visitor, command)
     elif word.text.startswith(_DESCRIPTORS):
         visitor.state.mark_uncertain("a shell reads commands from a file descriptor")
-    elif visitor.state.files:
+    elif len(words) == 1:
         follow_written_script(visitor, word.text, command, same_shell=True)
+    else:
+        scope = visitor.scope
+        outer_arguments = scope.value(ARGUMENTS)
+        outer_sources = scope.sources_of(ARGUMENTS)
+        scope.set_value(ARGUMENTS, array_value(word_values(words[1:])), substitutions_of(words[1:]))
+        follow_written_script(visitor, word.text, command, same_shell=True)
+        scope.set_value(ARGUMENTS, outer_arguments, outer_sources)
 
 
 def _operands(words: Sequence[ExpandedWord]) -> Sequence[ExpandedWord]:
@@ -387,7 +411,7 @@ def _locate_shell_code(words: Sequence[ExpandedWord]) -> tuple[str, int]:
         if not option.startswith("--"):
             has_code = has_code or "c" in option
             reads_stdin = reads_stdin or "s" in option
-        if option in _OPTIONS_WITH_VALUE:
+        if option in _OPTIONS_WITH_VALUE or (option.endswith("o") and _SET_FLAGS.fullmatch(option)):  # `-eo pipefail`
             index += 1
     if has_code:
         return "text", index

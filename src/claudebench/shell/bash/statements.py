@@ -5,6 +5,7 @@ A variable that is set in a branch is uncertain afterwards, because the branch m
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
     from claudebench.shell.scope import VariableValue
     from claudebench.shell.syntax.nodes import (
+        CaseItem,
         CaseStatement,
         ConditionalExpression,
         ForLoop,
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     )
     from claudebench.shell.visitor import Visitor
 
+_PLAIN_WORD = re.compile(r"[\w:-]+")
 _CONSUMED = ("", ())  # standard input and the arguments when nothing is left of them
 
 
@@ -89,9 +92,11 @@ def _exits(statements: Sequence[Statement]) -> bool:
 
 def visit_case(visitor: Visitor, node: CaseStatement) -> None:
     """Visit each branch with the variables and the directory from before it."""
-    # Expand these words only to record the commands that they run.
-    for word in (node.word, *(pattern for item in node.items for pattern in item.patterns)):
-        expand_unsplit(visitor, word)
+    with visitor.collect_ambiguous() as ambiguous:
+        subject = expand_unsplit(visitor, node.word)
+    # Expand the patterns only to record the commands that they run.
+    for pattern in (pattern for item in node.items for pattern in item.patterns):
+        expand_unsplit(visitor, pattern)
     if any(item.falls_through for item in node.items):
         _visit_branch(visitor, [statement for item in node.items for statement in item.statements])
         return
@@ -99,7 +104,11 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
     variables_before = scope.variables
     directory = scope.directory
     outcomes: list[dict[str, VariableValue]] = []
+    # A script with subcommands is judged by the one that is called: `dev.sh start` does not run `reset)`.
+    is_decided = visitor.state.find_scripts and subject.sure and not ambiguous
     for item in node.items:
+        if is_decided and not _may_match(item, subject.text):
+            continue
         scope.variables = dict(variables_before)
         scope.directory = directory
         visitor.visit_statements(item.statements)
@@ -108,6 +117,11 @@ def visit_case(visitor: Visitor, node: CaseStatement) -> None:
     last_pattern = node.items[-1].patterns[0] if node.items else None
     matches_all = last_pattern is not None and last_pattern.literal == "*" and not last_pattern.parts[0].is_quoted
     scope.variables = _merge_branches(outcomes if matches_all else [*outcomes, variables_before])
+
+
+def _may_match(item: CaseItem, text: str) -> bool:
+    """Whether a branch of `case` may be chosen. Only patterns that are plain words are compared."""
+    return any(pattern.literal == text or not _PLAIN_WORD.fullmatch(pattern.literal or "") for pattern in item.patterns)
 
 
 def _merge_branches(branches: Sequence[dict[str, VariableValue]]) -> dict[str, VariableValue]:

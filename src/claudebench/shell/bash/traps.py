@@ -10,6 +10,7 @@ from claudebench.shell.limits import TRAP_RUNS_MAX
 
 if TYPE_CHECKING:
     from claudebench.shell.command_builder import CommandBuilder
+    from claudebench.shell.model import ScriptLine
     from claudebench.shell.scope import VariableValue
     from claudebench.shell.visitor import Visitor
 
@@ -20,11 +21,12 @@ _WORD = re.compile(r"\w+")
 class Trap:
     """The code of a trap, and the values with which it was judged."""
 
-    def __init__(self, code: str, command: CommandBuilder, signals: list[str]) -> None:
+    def __init__(self, code: str, command: CommandBuilder, signals: list[str], origin: ScriptLine | None) -> None:
         self.runs_after_commands = not _AFTER_COMMANDS.isdisjoint(
             signal.upper().removeprefix("SIG") for signal in signals
         )
         self._code = code
+        self._origin = origin
         self._command = command
         self._visited_values: list[dict[str, VariableValue]] = []
 
@@ -40,7 +42,8 @@ class Trap:
         if self.runs_after_commands and "trap" in self._code:
             visitor.state.mark_uncertain("a trap that runs after commands changes a trap")
         self._visited_values.append(values)
-        visit_nested_script(visitor, self._code, self._command, same_shell=True)
+        with visitor.state.at_origin(self._origin):
+            visit_nested_script(visitor, self._code, self._command, same_shell=True)
 
     def _possible_variable_names(self, visitor: Visitor) -> set[str]:
         """Return the names of the variables that the trap may read: `@`, and all words in its code and functions."""
@@ -58,7 +61,7 @@ def trap(visitor: Visitor, command: CommandBuilder) -> None:
     """Handle `trap`: register its code, unless the command only lists or resets traps."""
     operands = [word.text for word in command.words[1:] if word.text not in ("-", "--", "-p", "-l")]
     if len(operands) > 1 or (operands and len(operands[0].split()) > 1):
-        new_trap = Trap(operands[0], command, operands[1:])
+        new_trap = Trap(operands[0], command, operands[1:], visitor.state.origin)
         visitor.scope.traps = (*visitor.scope.traps, new_trap)
         if new_trap.runs_after_commands:
             new_trap.run(visitor)

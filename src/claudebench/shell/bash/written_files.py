@@ -7,12 +7,12 @@ every text that it was given, because a write may not have run.
 from __future__ import annotations
 
 import re
-from posixpath import splitext
+from posixpath import normpath, splitext
 from typing import TYPE_CHECKING
 
 from claudebench.shell.bash.stdout import printed_text
 from claudebench.shell.limits import LINE_BYTES_MAX, WRITTEN_FILES_MAX, WRITTEN_TEXTS_MAX
-from claudebench.shell.model import UNKNOWN, WrittenFile, has_unknown
+from claudebench.shell.model import UNKNOWN, WrittenFile, has_unknown, resolve_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -66,6 +66,9 @@ def write_file(state: ParseState, path: str, text: str | None, *, appends: bool 
     """Add a possible content to a tracked file. None stands for unknown text. Nothing is written to disk."""
     file = _file(state, path)
     text = UNKNOWN if text is None else text
+    if not appends:
+        directory = state.commands[-1].directory if state.commands else ""
+        file.replaced_paths.add(normpath(resolve_directory(directory, path)))
     if appends and file.texts:
         file.texts = [before + text for before in file.texts]
     elif text not in file.texts:
@@ -88,6 +91,17 @@ def texts_of(files: dict[str, WrittenFile], path: str) -> list[str]:
     return list(dict.fromkeys(text for file in _matching(files, path) for text in file.texts))
 
 
+def earlier_scripts(visitor: Visitor, path: str) -> list[tuple[str, str]]:
+    """Return the names and texts of the scripts that a path means and that were written before this line."""
+    state = visitor.state
+    if not state.find_scripts:
+        return []
+    file = state.files.get(name_of(path), WrittenFile())
+    is_replaced = normpath(resolve_directory(visitor.scope.directory, path)) in file.replaced_paths
+    paths = file.originals if is_replaced else [path, *file.originals]
+    return [script for source in paths for script in state.find_scripts(source, visitor.scope.directory)]
+
+
 def _matching(files: dict[str, WrittenFile], path: str) -> Iterable[WrittenFile]:
     """Return the files with this name, and those that they are copies of."""
     if not files:
@@ -107,10 +121,10 @@ def _matching(files: dict[str, WrittenFile], path: str) -> Iterable[WrittenFile]
 def interpreters_of(files: dict[str, WrittenFile], path: str) -> set[tuple[str, ...]]:
     """Return the interpreter of each text of a program, with its options."""
     default = _INTERPRETERS.get(splitext(path)[1], "sh")
-    return {_interpreter(text) or (default,) for text in texts_of(files, path)}
+    return {interpreter_of(text) or (default,) for text in texts_of(files, path)}
 
 
-def _interpreter(text: str) -> tuple[str, ...]:
+def interpreter_of(text: str) -> tuple[str, ...]:
     """Return the interpreter and options in a script's `#!` line, without `env`."""
     line = _SHEBANG.match(text)
     words = line[1].split() if line else []
@@ -172,7 +186,9 @@ def copy(visitor: Visitor, command: CommandBuilder) -> None:
         return
     source = operands[-2]
     destination = operands[-1]
-    if name_of(destination) != name_of(source):
+    if command.name == "ln" and destination.endswith("/"):  # the link is inside this folder, and has its source's name
+        _file(visitor.state, source).target = resolve_directory(destination.rstrip("/"), source)
+    elif name_of(destination) != name_of(source):
         file = _file(visitor.state, destination)
         file.originals.append(source)
         file.target = source if command.name == "ln" else ""

@@ -166,6 +166,20 @@ Statement = (
 )  # fmt: skip
 
 
+def start_of(node: Statement) -> int:
+    """Return the position of one of a statement's own words. It is negative if there is none."""
+    match node:
+        case SimpleCommand(words=[word, *_]) | DeclarationCommand(words=[word, *_]):
+            return word.start
+        case ConditionalExpression(words=[word, *_]):
+            return word.start
+        case SimpleCommand(assignments=[assignment, *_]):
+            return assignment.value.start
+        case SimpleCommand(redirections=[redirection, *_]) | RedirectedStatement(redirections=[redirection, *_]):
+            return redirection.target.start
+    return -1
+
+
 class BashTree(SyntaxNode):
     """The result of parsing one text."""
 

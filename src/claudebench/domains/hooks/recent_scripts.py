@@ -1,0 +1,81 @@
+"""Remembers the shell scripts that agents have written, so that the guard can judge the calls that run them.
+
+Scripts belong to a machine rather than a session, because a subagent or the next session can run them. They are kept
+only in memory: they can contain secrets, and a tool call must not cost another store command.
+"""
+
+from __future__ import annotations
+
+import re
+from time import monotonic
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from claudebench.guard.facts.tools import kind_of, lines_of, paths_of
+from claudebench.shell import LINE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.core.rpc.context import Caller
+    from claudebench.guard.model import ToolCall, WrittenScript
+
+KEPT_S = 12 * 3600  # after its last change; then a script counts as the project's own
+MACHINES_MAX = 64
+SCRIPTS_MAX = 256  # of one machine
+CHARS_MAX = 1024 * 1024  # of one machine's scripts
+_NAME = re.compile(r"[\w.+-]+")
+_GLOB_ENDS = frozenset({".sh", ".bash"})  # what `_NAME` finds in `*.sh`
+
+
+class RememberedScript(NamedTuple):
+    """A script, the last word of its name, and the time of its last change."""
+
+    script: WrittenScript
+    name: str
+    written_s: float
+
+
+class RecentScripts:
+    """The scripts of each machine by path. Machines and scripts are in the order of their last change."""
+
+    def __init__(self) -> None:
+        self._by_machine: dict[tuple[str, ...], dict[str, RememberedScript]] = {}
+
+    def attach(self, call: ToolCall, caller: Caller) -> ToolCall:
+        """Return the call with its machine's scripts if it names one of them, which may run the others."""
+        remembered = self._by_machine and self._by_machine.get(_machine_of(caller))
+        if not remembered:
+            return call
+        texts = paths_of(call) if kind_of(call.tool, call.params) == "write" else lines_of(call.params)
+        names = set(_NAME.findall(" ".join(map(str, texts))[:LINE_BYTES_MAX]))
+        oldest_s = monotonic() - KEPT_S
+        recent = [entry for entry in remembered.values() if entry.written_s > oldest_s]
+        if names.isdisjoint([entry.name for entry in recent]) and names.isdisjoint(_GLOB_ENDS):
+            return call
+        return replace(call, scripts=tuple([entry.script for entry in recent]))
+
+    def remember(self, scripts: Iterable[WrittenScript], caller: Caller) -> None:
+        """Keep the scripts that a call writes, and forget the oldest ones beyond the limits."""
+        machine = _machine_of(caller)
+        remembered = self._by_machine.pop(machine, {})
+        self._by_machine[machine] = remembered
+        for script in scripts:
+            words = _NAME.findall(script.path) or [""]
+            remembered.pop(script.path, None)
+            remembered[script.path] = RememberedScript(script, words[-1], monotonic())
+        chars = sum(map(_size_of, remembered.values()))
+        while len(remembered) > SCRIPTS_MAX or chars > CHARS_MAX:
+            chars -= _size_of(remembered.pop(next(iter(remembered))))
+        if len(self._by_machine) > MACHINES_MAX:
+            del self._by_machine[next(iter(self._by_machine))]
+
+
+def _machine_of(caller: Caller) -> tuple[str, ...]:
+    """Return a key that callers share only if they have the same files. Each task's sandbox has its own."""
+    return caller.identity.member, caller.host if not caller.is_local else "", caller.identity.task
+
+
+def _size_of(entry: RememberedScript) -> int:
+    return len(entry.script.path) + len(entry.script.text) + len(entry.script.original)

@@ -1,0 +1,116 @@
+"""Finds the commands that an agent's scripts add to a command line.
+
+The line is parsed twice: with the scripts as they are, and as they were before the agent changed them. Commands that
+occur both times are exempt from the rules. So an old line counts only if the edit changes what it does, as a new
+`DIR=$HOME` does for an old `rm -rf "$DIR"`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from hashlib import sha256
+from posixpath import basename
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.guard.agent_scripts.files import ScriptFiles
+from claudebench.guard.conditions.budget import STEPS_MAX
+from claudebench.guard.paths.call_paths import PATH_CHARS_MAX
+from claudebench.guard.paths.globs import globs_of
+from claudebench.guard.secrets.redaction import masked
+from claudebench.shell.limits import SCRIPTS_FACTOR
+from claudebench.shell.model import EMPTY_RANGE, ShellScript, has_unknown
+from claudebench.shell.parser import parse_with_scripts
+
+if TYPE_CHECKING:
+    from claudebench.guard.model import ToolCall, WrittenScript
+    from claudebench.guard.paths.call_paths import PathClassifier
+    from claudebench.shell import Language, ShellCommand
+
+SCRIPT_STEPS_MAX = SCRIPTS_FACTOR * STEPS_MAX
+VERSION_CHARS = 24  # of a hash
+
+
+class ScriptRuns:
+    """The agent's scripts that one call runs."""
+
+    def __init__(self, call: ToolCall, paths: PathClassifier) -> None:
+        self._files = ScriptFiles(call, paths)
+        self._texts: dict[str, str] = {}  # by path; each file is read once
+        self.questions: dict[str, None] = {}  # the quoted commands that need approval
+
+    @property
+    def texts(self) -> list[str]:
+        """The texts of the scripts found so far."""
+        return list(self._texts.values())
+
+    @property
+    def versions(self) -> tuple[str, ...]:
+        """The name and hash of each script found so far."""
+        return tuple(
+            f"{masked(basename(path))}, version {sha256(text.encode()).hexdigest()[:VERSION_CHARS]}"
+            for path, text in self._texts.items()
+        )
+
+    def expand(self, line: str, language: Language) -> ShellScript | None:
+        """Return the commands of a line and its scripts, or None if it runs no script that an agent has changed."""
+        current = parse_with_scripts(line, language, self._find_current)
+        is_complete = not any(map(has_unknown, self._texts.values()))
+        if is_complete and all(text == self._files.scripts[path].original for path, text in self._texts.items()):
+            return None
+        original = parse_with_scripts(line, language, self._find_original)
+        old_counts = Counter(map(_identify, original.commands))
+        commands = []
+        for command in current.commands:
+            identity = _identify(command)
+            commands.append(replace(command, is_exempt=old_counts[identity] > 0))
+            old_counts[identity] -= 1
+        unchecked = current.unchecked
+        if is_complete and _adds_only_clear_commands(commands):  # then unclear code is in the old lines
+            unchecked = tuple(part for part in unchecked if part not in original.unchecked)
+        return ShellScript(tuple(commands), unchecked=unchecked, is_partial=current.is_partial)
+
+    def _find_current(self, word: str, directory: str) -> list[tuple[str, str]]:
+        scripts = self._find(word, directory)
+        for script in scripts:
+            if script.path not in self._texts:
+                on_disk = self._files.read(script.path)
+                self._texts[script.path] = script.text if on_disk is None else on_disk
+        return [(basename(script.path), self._texts[script.path]) for script in scripts]
+
+    def _find_original(self, word: str, directory: str) -> list[tuple[str, str]]:
+        return [(basename(script.path), script.original) for script in self._find(word, directory)]
+
+    def _find(self, word: str, directory: str) -> list[WrittenScript]:
+        """Return the scripts that a word may mean."""
+        if len(word) + len(directory) > PATH_CHARS_MAX:
+            return []
+        scripts = self._files.scripts
+        path = self._files.locate(word, directory)
+        if path in scripts:
+            return [scripts[path]]
+        if "*" in path:
+            return [script for script in scripts.values() if globs_of((path,)).match(script.path)]
+        # The folder is computed, is in PATH, or is a working directory that the client does not report.
+        if has_unknown(path) or self._files.is_missing(path):
+            return self._find_by_name(basename(path))
+        return []
+
+    def _find_by_name(self, name: str) -> list[WrittenScript]:
+        """Return the latest script with a name, preferably from the folder of a script that the call already runs."""
+        named = [script for script in self._files.scripts.values() if basename(script.path) == name]
+        folders = tuple(path.removesuffix(basename(path)) for path in self._texts)
+        nearby = [script for script in named if script.path.startswith(folders)]
+        return (nearby or named)[-1:]
+
+
+def _adds_only_clear_commands(commands: list[ShellCommand]) -> bool:
+    added = [command for command in commands if not command.is_exempt]
+    return bool(added) and all(command.has_certain_words and command.code_from == EMPTY_RANGE for command in added)
+
+
+def _identify(command: ShellCommand) -> tuple[object, ...]:
+    """Return what a command does and how it is written, without its position, which an edit can move."""
+    source = command.origin.text.strip() if command.origin else ""
+    return source, command.words, command.assignments, command.redirects, command.directory, command.stdin
