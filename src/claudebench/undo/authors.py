@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.undo.journal import FileVersion, Journal, SavedChange
+    from claudebench.undo.priorities.ignores import GitIgnores
 
 ROOTS_MAX = 8  # checkouts scanned for one call
 _PREVIOUS_AUTHOR = """SELECT agent, is_sure FROM changes JOIN authors ON change = changes.id
@@ -249,7 +250,7 @@ class ChangeAuthors:
         latest_by_agent = {call.start.agent: call for call, _ in candidates if call.start.agent in best_agents}
         return list(latest_by_agent.values())
 
-    def confirm(self, call: RunningCall, since_s: float) -> Iterator[None]:
+    def confirm(self, call: RunningCall, since_s: float, ignores: GitIgnores) -> Iterator[None]:
         """Mark an ended call as the certain author of the changes for which there is evidence.
 
         If `since_s` is not 0, the call only started to run at that Unix time, for example after a permission dialog.
@@ -267,7 +268,7 @@ class ChangeAuthors:
             return
         if call.is_sure:
             self._journal.run("REPLACE INTO confirmed_calls VALUES (?)", (call.id,))
-        yield from CallEvidence(self._journal, call, timely_changes).mark_certain()
+        yield from CallEvidence(self._journal, ignores, call, timely_changes).mark_certain()
 
     def _move_outside(self, call: RunningCall, change: SavedChange) -> None:
         """Take a change away from a call. Without another possible author, it becomes a change outside of any call."""

@@ -5,6 +5,7 @@ therefore needs one of these kinds of evidence:
 
 - The call names the path, or runs a tool that is known to write it.
 - The path is in a new directory that the call names, or in a checkout that the call created.
+- The path is in a build folder that git ignores, where nobody works by hand.
 - The call runs git, and git already had the new content.
 - The change only reformats the file, and the call runs a formatter or the session has just edited the file.
 """
@@ -27,9 +28,11 @@ if TYPE_CHECKING:
 
     from claudebench.undo.authors import RunningCall
     from claudebench.undo.journal import Journal, SavedChange
+    from claudebench.undo.priorities.ignores import GitIgnores
 
 WILDCARD_GLOBS_MAX = 50  # of one call; each is compared with each change
 FORMATTED_BYTES_MAX = 500_000  # a larger file is not compared word by word
+_BUILD_FOLDER = re.compile(rb"/(dist|_?build|target|coverage|htmlcov|[^/]*\.egg-info)\Z")
 # Words and operators. Formatters add and remove the other characters.
 _TOKEN = re.compile(rb"""\w+|[^\s\w'",;()\\]""")
 
@@ -81,8 +84,9 @@ def _match_names(names: Sequence[bytes], pattern: Sequence[bytes]) -> bool:
 class CallEvidence:
     """The evidence for the changes that happened during one call."""
 
-    def __init__(self, journal: Journal, call: RunningCall, changes: list[SavedChange]) -> None:
+    def __init__(self, journal: Journal, ignores: GitIgnores, call: RunningCall, changes: list[SavedChange]) -> None:
         self._journal = journal
+        self._ignores = ignores
         self._call = call
         self._changes = changes
         self._certain: set[int] = set()
@@ -93,7 +97,8 @@ class CallEvidence:
         for change in self._changes:
             is_named = self._call.expects(change.path, change.old, change.new)
             is_in_own_directory = not own_directories.isdisjoint(_list_parents(change.path))
-            if change.is_history or is_named or is_in_own_directory or self._only_reformats(change):
+            is_evident_by_path = change.is_history or is_named or is_in_own_directory or self._is_build_output(change)
+            if is_evident_by_path or self._only_reformats(change):
                 self._mark(change)
             yield
         if self._call.start.runs_git:
@@ -126,6 +131,9 @@ class CallEvidence:
                 if is_new_checkout or self._call.expects(path, change.old, change.new):
                     directories.add(path)
         return directories
+
+    def _is_build_output(self, change: SavedChange) -> bool:
+        return bool(_BUILD_FOLDER.search(self._ignores.rules_for(change.path).ignored_folder))
 
     def _only_reformats(self, change: SavedChange) -> bool:
         if not (change.old.is_copied and change.new.is_copied) or change.old.mode != change.new.mode:

@@ -203,7 +203,7 @@ class UndoRequests:
         heads.record_end(self._journal, call.id)
         if not is_late:
             # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
-            yield from self._authors.confirm(call, since_s if has_run else time())
+            yield from self._authors.confirm(call, since_s if has_run else time(), self._scanner.ignores)
         if has_run and (goes_on or call.start.goes_on):
             self._authors.outside.add_background(call.start, call.trees)
         self._journal.update_call(call.id, running=None)

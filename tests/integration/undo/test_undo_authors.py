@@ -34,6 +34,7 @@ EVIDENT = {
     "git stash -q && git stash apply -q 'stash@{1}'": "",
     "npm install left-pad": "echo 1 > package.json; echo 1 > package-lock.json",
     "cd src && cargo test": "echo 1 > Cargo.lock",
+    "echo dist/ >> .gitignore; npm run build": "echo dist/ >> .gitignore; mkdir dist; echo 1 > dist/app.js",
     "npm run format": "sort -o src/auth.py src/auth.py",
 }
 

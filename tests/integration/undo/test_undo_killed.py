@@ -199,17 +199,17 @@ async def test_the_process_is_killed_during_a_call(
 
 
 async def test_the_server_is_killed_during_a_call(server: Server, workspace: str, shop: Path) -> None:
-    """The call is saved. A user may have worked before the next start, so files come back only if they are named."""
+    """The call is saved. A user may have worked before the next start, so only deleted files return unasked."""
     before = read_tree(shop)
     async with server.client(workspace=workspace) as agents:
         ada = await Developer(agents, shop).join()
         await ada.run("./tidy", tool_use_id="never-ends")
     await server.kill()
-    await run_shell(shop, "rm -r docs && sed -i d src/app.py")
+    await run_shell(shop, "rm -r docs && echo more >> src/app.py")
     await server.start()
     async with server.client(workspace=workspace, token=server.operator_token) as operator:
         (call,) = await list_calls(operator)
         unnamed = await undo(operator, call["id"])
         await undo(operator, call["id"], ".")
 
-    assert (call["instanceId"], unnamed["files"], read_tree(shop)) == (ada.name, 0, before)
+    assert (call["instanceId"], unnamed["files"], read_tree(shop)) == (ada.name, 3, before)
