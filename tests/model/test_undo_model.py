@@ -8,17 +8,20 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.model.undo_git_model import BusyRepository
 from tests.model.undo_model import SharedCheckout
 
 from claudebench.undo import merging, watcher
 from claudebench.undo.authors import ChangeAuthors
+from claudebench.undo.git import heads
+from claudebench.undo.git.own_changes import FileReplay
 from claudebench.undo.journal import Journal
 from claudebench.undo.plan import UndoPlanner
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-UNDOS = 12  # in a run
+UNDOS = {SharedCheckout: 12, BusyRepository: 4}  # in a run
 CHECKED = {"restore", "remove", "merge", "skip", "undone undos", "edits taken back", "all taken back"}
 _list_changes = Journal.list_changes
 _record = ChangeAuthors.record
@@ -38,6 +41,13 @@ FAULTS: dict[str, tuple[object, str, Any]] = {
     ),
     "a renamed file is removed although it cannot get its name back": (UndoPlanner, "_keep_moved_files", lambda *_: 0),
 }
+GIT_CHECKED = {"git pull", "git rebase", "git switch", "conflicts", "background writes", "own lines reverted"}
+GIT_FAULTS: dict[str, tuple[object, str, Any]] = {
+    "a pull counts as the agent's work": (heads, "_read_moves", lambda *_, **__: []),
+    "a popped stash counts as the agent's work": (FileReplay, "cancel_popped_stash", lambda *_: None),
+    "an edit in the call of a pull counts as git's": (FileReplay, "_add_difference", lambda *_: None),
+    "a background write counts as the agent's": (UndoPlanner, "_is_reverted", lambda *_: True),
+}
 
 
 @pytest.fixture(params=["inotify", "scan"])
@@ -46,13 +56,13 @@ def _watching(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
         monkeypatch.setattr(watcher, "LOCAL", frozenset())
 
 
-def run_seeds(folder: Path, seeds: range) -> Counter[str]:
+def run_seeds(folder: Path, seeds: range, model: type[SharedCheckout | BusyRepository] = SharedCheckout) -> Counter[str]:
     """Make one run for each seed, and return what they have seen."""
     seen: Counter[str] = Counter()
     for seed in seeds:
-        checkout = SharedCheckout(folder / str(seed), seed)
+        checkout = model(folder / str(seed), seed)
         try:
-            checkout.run(UNDOS)
+            checkout.run(UNDOS[model])
         except AssertionError as error:
             error.add_note("\n".join((f"seed {seed}", *checkout.log)))
             raise
@@ -83,3 +93,24 @@ def test_the_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(*FAULTS[fault])
     with pytest.raises(AssertionError):
         run_seeds(tmp_path, range(300))
+
+
+def test_random_undos_keep_what_git_brought(tmp_path: Path) -> None:
+    """With pulls, rebases, switches and a background writer, only the agent's lines go, or the preview warns."""
+    assert run_seeds(tmp_path, range(4), BusyRepository).keys() >= GIT_CHECKED
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("batch", range(int(os.environ.get("SOAK_RUNS", "10"))))
+def test_many_random_undos_keep_what_git_brought(tmp_path: Path, batch: int) -> None:
+    """The same is true in many more runs."""
+    run_seeds(tmp_path, range(20 * batch, 20 * (batch + 1)), BusyRepository)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", GIT_FAULTS)
+def test_the_git_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    """Each bug breaks a check."""
+    monkeypatch.setattr(*GIT_FAULTS[fault])
+    with pytest.raises(AssertionError):
+        run_seeds(tmp_path, range(100), BusyRepository)

@@ -63,6 +63,7 @@ STORIES = (
     GitStory([CLASH, f"! {MERGE}"], f"AGENT {PULLED}", "only a part"),
     GitStory([f"user: add 1 USER; {COMMIT}", f"! {MERGE}", "resolve", COMMIT], f"{PULLED} USER", "conflict"),
     # Branches
+    GitStory([MINE, "git branch old; git stash", REBASE, "git stash pop", f"user: {COMMIT}; git switch old"], ""),
     GitStory([EDIT, "user: git switch -c side"], ""),
     GitStory(["git switch -c side", EDIT, COMMIT, "git switch main"], "", "was changed on side"),
     GitStory(["git switch -c side", EDIT, COMMIT, "git switch main; touch x", "undo", "user: git switch side"], ""),

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections import Counter
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import cache
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
 
     from claudebench.undo.journal import Journal, SavedChange
 
+STASHES_MAX = 3  # of one file, that wait for their pop
+POP_CHANGES_MAX = 5
+_STASH_MESSAGE = b"reset: moving to HEAD"  # `git stash` leaves no other trace in HEAD's reflog
 _CONFLICT_MARKERS = (b"<<<<<<<", b"|||||||", b"=======", b">>>>>>>")
 
 
@@ -79,6 +83,7 @@ class GitWork:
         try:
             for record, group in groupby(reversed(changes), key=lambda change: checkout.find_record(change.call)):
                 replay.add(list(group), record)
+                replay.cancel_popped_stash(record)
         except InseparableChange as error:
             return OwnWork(changes, risk=str(error))
         if replay.has_git_changed_it:
@@ -157,6 +162,7 @@ class FileReplay:
         self._path = path
         self._is_reverted = is_reverted
         self._own: list[PlacedChange] = []  # oldest first
+        self._stashed: list[PlacedChange] = []  # those of them that may have moved lines into a stash
         self._has_head_moved = False  # since the first change began
         self.has_git_changed_it = False
 
@@ -191,6 +197,27 @@ class FileReplay:
             last = self._own[-1]
             self._own += [_without_effect(last, change.id, last.change.new) for change in changes[:-1]]
 
+    def cancel_popped_stash(self, record: HeadRecord) -> None:
+        """Drop the latest own change together with an earlier `git stash`, if it only brought the stashed lines back.
+
+        The lines can be anybody's, so reverting only one of the two changes would remove or duplicate their work.
+        """
+        if not self._own:
+            return
+        latest = self._own[-1]
+        self._stashed = [placed for placed in self._stashed if placed in self._own]
+        for stashed in reversed(self._stashed):
+            start = self._own.index(stashed)
+            # After a conflict, the pop and its resolution are several changes.
+            for first in reversed(range(start + 1, len(self._own))[-POP_CHANGES_MAX:]):
+                popped = squash_consecutive([placed.change for placed in reversed(self._own[first:])])
+                if len(popped) == 1 and self._are_opposite(stashed.change, popped[0]):
+                    del self._own[first:]
+                    del self._own[start]
+                    return
+        if any(move.message == _STASH_MESSAGE for move in record.moves):
+            self._stashed = [*self._stashed, latest][-STASHES_MAX:]
+
     def select_present(self, current: FileVersion, branch: bytes, head: bytes) -> OwnWork:
         """Return the own changes that a version has. A switch, stash or reset may have taken others out of it.
 
@@ -208,6 +235,8 @@ class FileReplay:
             is_absent = reverted == version or (is_other_branch and not self._was_carried_over(placed, version, head))
             if is_absent and change.old != change.new:
                 absent_ids.add(change.id)
+                if not self._is_reverted(change):
+                    continue
                 if is_other_branch:
                     name = placed.branch[:100].decode(errors="replace")
                     work.absence = f"was changed on {name}; switch to that branch and repeat the undo"
@@ -321,6 +350,17 @@ class FileReplay:
                 return True
             return self._commits.find_common_ancestor(placed.commit, head) == placed.commit
         return False
+
+    def _are_opposite(self, one: SavedChange, other: SavedChange) -> bool:
+        """Return whether each of two changes adds exactly the lines that the other removes."""
+        if (one.old, one.new) == (other.new, other.old):
+            return one.old.is_copied or one.new.is_copied
+        versions = (one.old, other.old, one.new, other.new)
+        texts = [text for text in map(self._journal.read, versions) if text is not None]
+        if len(texts) < len(versions):
+            return False
+        one_old, other_old, one_new, other_new = (Counter(text.splitlines()) for text in texts)
+        return one_old != one_new and one_old + other_old == one_new + other_new
 
     def _read_lines(self, version: FileVersion) -> set[bytes]:
         return set((self._journal.read(version) or b"").splitlines())
