@@ -56,7 +56,9 @@ def _watching(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
         monkeypatch.setattr(watcher, "LOCAL", frozenset())
 
 
-def run_seeds(folder: Path, seeds: range, model: type[SharedCheckout | BusyRepository] = SharedCheckout) -> Counter[str]:
+def run_seeds(
+    folder: Path, seeds: range, model: type[SharedCheckout | BusyRepository] = SharedCheckout
+) -> Counter[str]:
     """Make one run for each seed, and return what they have seen."""
     seen: Counter[str] = Counter()
     for seed in seeds:

@@ -138,7 +138,9 @@ class BusyRepository:
     def write_in_background(self, *spared: str) -> None:
         """Sometimes change a file as the background program."""
         name = self.random.choice(FILES)
-        if self.random.random() < 0.15 and name not in spared:
+        # A rebase drops the changes that were made in a merge commit, which the model's notes could not follow.
+        is_merging = (self.root / ".git/MERGE_HEAD").exists()
+        if self.random.random() < 0.15 and name not in spared and not is_merging:
             self.write("background", self.root, name)
             self.seen["background writes"] += 1
 
@@ -165,7 +167,9 @@ class BusyRepository:
         date = f"{1_700_000_000 + len(self.log)} +0000"
         settings = {"GIT_EDITOR": "true", "GIT_CONFIG_GLOBAL": os.devnull}
         environment = os.environ | GIT_USER | settings | {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date}
-        subprocess.run(("sh", "-c", command), cwd=directory or self.root, env=environment, capture_output=True, check=False)
+        subprocess.run(
+            ("sh", "-c", command), cwd=directory or self.root, env=environment, capture_output=True, check=False
+        )
 
     def read_files(self) -> dict[str, str]:
         """Return the text of each file in the checkout."""

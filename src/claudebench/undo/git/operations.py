@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dulwich.errors import NotTreeError
 from dulwich.graph import find_merge_base
 from dulwich.object_store import tree_lookup_path
-from dulwich.objects import S_ISGITLINK, ObjectID
+from dulwich.objects import S_ISGITLINK, Commit, ObjectID
 from dulwich.repo import Repo
 
 from claudebench.undo.contents import COPIED_BYTES_MAX
@@ -80,7 +80,7 @@ class CheckoutHistory:
         if not commit.strip(b"0"):
             return ABSENT
         with _reading():
-            tree = self._read_object(commit).tree
+            tree = self._read_commit(commit).tree
             try:
                 mode, blob = tree_lookup_path(self._read_object, tree, path[len(self._checkout) + 1 :])
             except (KeyError, NotTreeError):
@@ -103,6 +103,12 @@ class CheckoutHistory:
     def _repository(self) -> Repo:
         return self._cleanup.enter_context(Repo(os.fsdecode(self._checkout)))
 
+    def _read_commit(self, name: bytes) -> Commit:
+        commit = self._read_object(name)
+        if not isinstance(commit, Commit):
+            raise KeyError(name)
+        return commit
+
     def _interpret_move(self, move: ReflogEntry) -> GitOperation:
         if move.message.startswith(_NEW_WORK):
             return GitOperation(move.old_commit, move.new_commit, is_commit=True)
@@ -112,7 +118,7 @@ class CheckoutHistory:
             return self._take_new_commits(move.old_commit, move.new_commit)
         if move.message.startswith(b"commit (merge): "):  # and so is the resolution of a conflict
             with _reading():
-                merged_commit = self._read_object(move.new_commit).parents[-1]
+                merged_commit = self._read_commit(move.new_commit).parents[-1]
             return self._take_new_commits(move.old_commit, merged_commit)
         return GitOperation(move.old_commit, move.new_commit)
 
