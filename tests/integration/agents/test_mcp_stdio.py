@@ -30,6 +30,7 @@ FIXTURES = Path(__file__).parents[2] / "fixtures"
 AWAY = "http://127.0.0.1:9"  # nothing listens on this port
 MILK = {"errands": [{"text": "milk"}]}
 HANDSHAKE = {"protocolVersion": "2025-06-18", "capabilities": {}}
+UNCACHED = {"experimental": {"codex/tool-catalog-cache": {"cacheable": False}}}
 NEWER = {"io.modelcontextprotocol/protocolVersion": "2026-07-28", "io.modelcontextprotocol/clientCapabilities": {}}
 
 
@@ -98,6 +99,16 @@ async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Serv
     data = tmp_path_factory.mktemp("stdio") / "data"
     async with serve(data, "--app", str(FIXTURES / "apps/errands.py")) as running:
         yield running
+
+
+async def test_codex_may_not_cache_the_tools(server: Server, tmp_path: Path) -> None:
+    """The handshake makes Codex connect each subagent, whether or not a server runs."""
+    for url in (server.url, AWAY):
+        async with start(tmp_path, url) as client:
+            capabilities = (await client.request("initialize", HANDSHAKE))["capabilities"]
+
+        assert "tools" in capabilities
+        assert capabilities["experimental"] == UNCACHED["experimental"]
 
 
 async def test_a_session_outlives_the_server(tmp_path: Path) -> None:
@@ -246,7 +257,7 @@ async def test_a_first_session_without_a_server(tmp_path: Path) -> None:
         agreed = await client.request("initialize", HANDSHAKE)
 
     common = {"resultType": "complete", "ttlMs": 0, "cacheScope": "private"}
-    assert found == {"supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}}, **common}
+    assert found == {"supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}, **UNCACHED}, **common}
     assert listed == {"tools": [], **common}
     assert agreed["protocolVersion"] == "2025-06-18"
 

@@ -15,7 +15,7 @@ from claudebench.agents.setup.settings_files import decode, user_folder
 if TYPE_CHECKING:
     from pathlib import Path
 
-SERVER_KEYS = ("command", "args", "enabled")
+SERVER_KEYS = ("command", "args", "enabled", "required")
 
 
 def session(home: Path, model_url: str) -> CanarySession:

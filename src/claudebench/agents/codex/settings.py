@@ -86,7 +86,11 @@ def _files(folder: Path, link: ServerLink) -> list[SettingsFile]:
 def add_server(text: str, link: ServerLink) -> str:
     """Return the text of `config.toml` with our MCP server added."""
     command, *args = link.mcp_command(AGENT)
-    return add_entry(text, {"command": command, "args": args, "env_vars": PASSED_VARIABLES})
+    entry: Json = {"command": command, "args": args, "env_vars": PASSED_VARIABLES}
+    if link.is_required:
+        # Older versions skip a hook whose server is not connected. With this, a session or subagent waits for it.
+        entry["required"] = True
+    return add_entry(text, entry)
 
 
 def add_guard(text: str, link: ServerLink) -> str:

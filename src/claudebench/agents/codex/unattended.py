@@ -1,4 +1,4 @@
-"""Runs Codex 0.177 in a worker. Its output has no error codes, so usage limits are detected in its transcript."""
+"""Runs Codex in a worker. Its output has no error codes, so usage limits are detected in its transcript."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def _overrides(text: str) -> list[str]:
     server = _read_config().get("mcp_servers", {}).get(NAME, {})  # the hooks are calls of this server
     if "env_vars" in server:
         server["env_vars"] = list(dict.fromkeys([*server["env_vars"], *SERVER_VARIABLES]))
-    pinned = (key for key in ("command", "args", "env_vars") if key in server)
+    pinned = (key for key in ("command", "args", "env_vars", "required") if key in server)
     values = {f"mcp_servers.{NAME}.{key}": json.dumps(server[key], ensure_ascii=False) for key in pinned}
     # `$name` cannot be escaped, so disable every skill that the text mentions.
     names = list(dict.fromkeys(_MENTION.findall(text)))[:MENTIONS_MAX]

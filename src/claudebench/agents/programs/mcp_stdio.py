@@ -50,7 +50,8 @@ RESULT_UNKNOWN = (
 VERSION_KEY = "io.modelcontextprotocol/protocolVersion"
 CLIENT_KEY = "io.modelcontextprotocol/clientInfo"
 ABOUT = {"name": "claudebench", "version": "0"}
-CACHED_METHODS = ("initialize", "server/discover", "tools/list")
+HANDSHAKES = ("initialize", "server/discover")
+CACHED_METHODS = (*HANDSHAKES, "tools/list")
 CACHED_FIELDS = ("tools", "instructions", "serverInfo", "capabilities")
 LIST_WITHIN_S = 5.0
 CALL_WITHIN_S = 600.0
@@ -108,7 +109,9 @@ class StdioServer:
             if message["method"] == "tools/call" and params.get("name") == HOOK_TOOL:
                 decision = self._decide(_read_event(params), _trace_header(params), str(message["id"]))
                 return _result(message, _text(decision))
-            return self._forward(message, params, line)
+            reply = self._forward(message, params, line)
+            is_codex_handshake = self._agent == "codex" and message["method"] in HANDSHAKES
+            return _forbid_lazy_start(reply) if is_codex_handshake else reply
         except _RequestCancelled:
             return b""
         except Exception as error:  # noqa: BLE001 - a client waits for a missing reply without end
@@ -227,6 +230,17 @@ class StdioServer:
         outage = Outage(self._starter, self._url, problem)
         reason = outage.denial(self._agent, event)
         return _deny(reason) if reason else encode(outage.reply(self._agent, event)).decode()
+
+
+def _forbid_lazy_start(handshake: bytes) -> bytes:
+    """Add the capability that makes Codex start this program as soon as it starts a subagent.
+
+    With a cached list of tools, Codex waits until the subagent calls one. Older versions skip its hooks until then.
+    """
+    reply = decode(handshake)
+    capabilities = _object(_object(reply.get("result")).get("capabilities"))
+    capabilities["experimental"] = {"codex/tool-catalog-cache": {"cacheable": False}}
+    return encode(reply)
 
 
 def _read_event(params: Json) -> Json:
