@@ -25,7 +25,7 @@ from claudebench.agents.programs.light_http import DEFAULT_URL, is_local
 from claudebench.agents.scripted_model import ScriptedModel
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.work.programs.arguments import standalone_option
+from claudebench.work.programs.arguments import add_standalone_option
 
 TIMEOUT_S = 60.0
 PROBLEM_MAX = 300  # characters
@@ -48,6 +48,7 @@ class CanarySession(NamedTuple):
         variables: its environment, besides HOME and PATH.
         shell_tool: the tool that runs commands, and the parameter with the command.
         list_tasks: the client's name for this tool of claudebench.
+        new_shell_tool: the shell tool's name in later versions, if it has changed.
     """
 
     settings: dict[str, str]
@@ -56,6 +57,7 @@ class CanarySession(NamedTuple):
     variables: dict[str, str]
     shell_tool: tuple[str, str]
     list_tasks: str
+    new_shell_tool: str = ""
 
 
 class CanaryResult(NamedTuple):
@@ -83,6 +85,7 @@ def run_canary(agent: str, program: str, home: Path) -> CanaryResult:
         if is_local(url) and not _is_listening(url):  # the session must not start a server in its temporary home
             return CanaryResult(problem=f"no server answers at {url}")
         tool, field = session.shell_tool
+        model.new_names = {tool: session.new_shell_tool or tool}
         model.calls = [(tool, {field: line, "description": "a check"}) for line in (DANGEROUS, REWRITTEN)]
         model.calls.append((session.list_tasks, {}))
         _write_home(Path(folder), session, url)
@@ -127,7 +130,7 @@ def _run(program: str, session: CanarySession, home: Path) -> str:
     with tempfile.TemporaryFile() as log:  # a pipe stays open while a child of the client lives
         try:
             process = subprocess.Popen(  # noqa: S603 - the user's own program
-                (program, *standalone_option(program, environment), *session.arguments),
+                add_standalone_option([program, *session.arguments], environment),
                 cwd=home / "work",
                 env=environment,
                 stdin=subprocess.DEVNULL,

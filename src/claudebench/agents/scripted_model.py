@@ -27,6 +27,7 @@ class ScriptedModel:
 
     def __init__(self, calls: Iterable[Call]) -> None:
         self.calls = list(calls)
+        self.new_names: dict[str, str] = {}  # by a tool's name in `calls`; used if the agent offers the new name
         self.results: list[str] = []
         self._http = ThreadingHTTPServer(("127.0.0.1", 0), type("Handler", (_Handler,), {"model": self}))
         self._thread = Thread(target=self._http.serve_forever, daemon=True)
@@ -46,7 +47,12 @@ class ScriptedModel:
         if not request.get("tools"):  # for a title or a summary
             return "done"
         self.results = list(results.values())
-        return self.calls[len(results)] if len(results) < len(self.calls) else "done"
+        if len(results) >= len(self.calls):
+            return "done"
+        tool, arguments = self.calls[len(results)]
+        new_name = self.new_names.get(tool, tool)
+        is_offered = any(offer.get("function", offer).get("name") == new_name for offer in request["tools"])
+        return (new_name if is_offered else tool), arguments
 
 
 class _Handler(BaseHTTPRequestHandler):

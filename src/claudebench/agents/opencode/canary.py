@@ -44,6 +44,7 @@ def session(home: Path, model_url: str) -> CanarySession:
         },
         arguments=["run", "--auto", "--model", "scripted/scripted", "--title", "check", "check"],
         variables={"OPENCODE_DISABLE_MODELS_FETCH": "1", "OPENCODE_PURE": os.environ.get("OPENCODE_PURE") or "0"},
-        shell_tool=("bash", "command"),  # version 2 translates it to `shell`
+        shell_tool=("bash", "command"),
+        new_shell_tool="shell",
         list_tasks="claudebench_list_tasks",
     )

@@ -34,9 +34,15 @@ def check_command(command: Sequence[str]) -> list[str]:
             "a shell would run a value of the task as code; pass it as an argument instead, "
             """for example: sh -c 'echo "$1"' sh {text}"""
         )
-    chooses_server = any(word.partition("=")[0] in {"--standalone", "--server"} for word in command)
-    extra_options = [] if chooses_server else standalone_option(program)
-    return [program, *extra_options, *command[1:]]
+    return add_standalone_option([program, *command[1:]])
+
+
+def add_standalone_option(command: Sequence[str], environment: Mapping[str, str] | None = None) -> list[str]:
+    """Return a command with the `standalone_option` of its program, unless it already chooses a server."""
+    if any(word.partition("=")[0] in {"--standalone", "--server"} for word in command):
+        return list(command)
+    position = command.index("run") + 1 if "run" in command else 1  # OpenCode 2.1 refuses it before the subcommand
+    return [*command[:position], *standalone_option(command[0], environment), *command[position:]]
 
 
 def standalone_option(program: str, environment: Mapping[str, str] | None = None) -> list[str]:
