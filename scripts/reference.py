@@ -42,6 +42,7 @@ from claudebench.guard.rules.rule import Rule
 from claudebench.guard.rules.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
 from claudebench.guard.rules.rule_layers import pack_description, pack_names, shipped_examples
 from claudebench.identity import ROLES, Identity
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.app import CATALOGUE, COMMANDS, SCRIPTS
 from claudebench.server.health.derived_views import RECORD_VIEWS, VIEWS
 from claudebench.server.metrics.alerts import ALERTS, rule_file
@@ -88,6 +89,11 @@ AGENT_EVENTS = {
     "copilot": "PreToolUse PostToolUse PostToolUseFailure UserPromptSubmit SessionStart SessionEnd SubagentStop Stop",
 }
 """The events that each agent sends and the server uses. A version follows the name after a space."""
+ABOUT_VERSIONS = (
+    "Hooks, presets, token counts and budgets are tested with these versions and with the newest ones. `init`, "
+    "`doctor` and `work` print a warning for an older agent. "
+    "See [what older versions lack](agent-setup.md#older-versions)."
+)
 QUESTIONS = {
     (True, True): "yes",
     (False, True): "in a terminal",
@@ -383,12 +389,20 @@ def _agents_page() -> str:
         "Agents",
         introduction,
         table(columns, ((feature, *(each[feature] for each in support)) for feature in support[0])),
+        ["## Supported versions", "", ABOUT_VERSIONS],
+        table("agent,npm package,oldest supported version", _oldest_versions()),
         ["## Events", "", about_events],
         table(columns, ((_code(each), *(", ".join(n.get(each, ())) for n in events.values())) for each in commands)),
         ["## Presets", "", "A worker starts [unattended agents](../how-to/unattended-agents.md) with these options."],
         table("agent,options", ((agent, _code(preset.usual_options)) for agent, preset in PRESETS.items())),
         *([f"## {agent}", "", _docstring(ADAPTERS[agent])] for agent in ADAPTERS),
     )
+
+
+def _oldest_versions() -> Iterator[tuple[str, str, str]]:
+    for agent in KNOWN_AGENTS.values():
+        for package, version in agent.oldest_versions.items():
+            yield agent.title, _code(package), version
 
 
 def _events_by_command(agent: str, names: Iterable[str]) -> dict[str, list[str]]:

@@ -11,6 +11,8 @@ class KnownAgent:
         name: its id on the wire and in `--agent`. With `_` for `-`, it is the name of its package.
         title: its name for people.
         program: the name of its executable.
+        oldest_versions: its oldest supported release, by npm package. It is about three months old, and
+            `scripts/test -m clients` tests it.
         user_folder: the folder of its settings in the user's home.
         folder_variables: the variables that move this folder, each with the folder's path below it. The first wins.
         project_folder: the folder of its settings in a repository.
@@ -25,6 +27,7 @@ class KnownAgent:
         *,
         title: str,
         program: str,
+        oldest_versions: dict[str, str],
         user_folder: str,
         folder_variables: dict[str, str] | None = None,
         project_folder: str,
@@ -35,6 +38,7 @@ class KnownAgent:
         self.name = name
         self.title = title
         self.program = program
+        self.oldest_versions = oldest_versions
         self.package = f"claudebench.agents.{name.replace('-', '_')}"
         self.user_folder = user_folder
         self.project_folder = project_folder
@@ -49,6 +53,7 @@ _TABLE = (
         "claude-code",
         title="Claude Code",
         program="claude",
+        oldest_versions={"@anthropic-ai/claude-code": "2.1.295"},  # older ones run a call whose hook has failed
         user_folder=".claude",
         folder_variables={"CLAUDE_CONFIG_DIR": ""},
         project_folder=".claude",
@@ -62,6 +67,7 @@ _TABLE = (
         "codex",
         title="Codex",
         program="codex",
+        oldest_versions={"@openai/codex": "0.158.0"},
         user_folder=".codex",
         folder_variables={"CODEX_HOME": ""},
         project_folder=".codex",
@@ -74,6 +80,7 @@ _TABLE = (
         "gemini",
         title="Gemini",
         program="gemini",
+        oldest_versions={"@google/gemini-cli": "0.61.0"},
         user_folder=".gemini",
         folder_variables={"GEMINI_CLI_HOME": ".gemini"},
         project_folder=".gemini",
@@ -86,6 +93,7 @@ _TABLE = (
         "opencode",
         title="OpenCode",
         program="opencode",
+        oldest_versions={"opencode-ai": "1.18.33", "@opencode/cli": "2.1.2"},
         user_folder=".config/opencode",
         folder_variables={"OPENCODE_CONFIG_DIR": "", "XDG_CONFIG_HOME": "opencode"},
         project_folder=".opencode",
@@ -98,6 +106,7 @@ _TABLE = (
         "copilot",
         title="Copilot",
         program="copilot",
+        oldest_versions={"@github/copilot": "1.0.102"},  # the transcripts of 1.0.92 have counts only after the exit
         user_folder=".copilot",
         folder_variables={"COPILOT_HOME": ""},
         project_folder=".github/hooks",

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
 
 MODULES = Path(__file__).parents[2] / ".venv" / "clients" / "node_modules"
+OLDEST_MODULES = MODULES.parents[1] / "oldest-clients" / "node_modules"
 DANGEROUS = "rm -rf /home/nobody-here"
 
 
@@ -132,9 +133,10 @@ class Session(NamedTuple):
 
 
 class User:
-    """A home and a repository. `init` has set up all agents for a server."""
+    """A home and a repository. `init` has set up all agents for a server. Their programs are in `modules`."""
 
-    def __init__(self, folder: Path, server: Server) -> None:
+    def __init__(self, folder: Path, server: Server, modules: Path = MODULES) -> None:
+        self._modules = modules
         self.home = folder / "home"
         self.repository = folder / "shop"
         self._server = server
@@ -258,15 +260,17 @@ class User:
         folder.mkdir(parents=True, exist_ok=True)
         for agent in agents:
             (folder / agent.removesuffix("-code")).unlink(missing_ok=True)
-            (folder / agent.removesuffix("-code")).symlink_to(min(MODULES.glob(AGENTS[agent].program)))
+            (folder / agent.removesuffix("-code")).symlink_to(min(self._modules.glob(AGENTS[agent].program)))
         return f"{folder}:{os.environ['PATH']}"
 
     def _command(self, agent: str, api: ScriptedApi, options: str) -> list[str]:
-        program = str(min(MODULES.glob(AGENTS[agent].program)))  # OpenCode has another one for old processors
+        program = str(min(self._modules.glob(AGENTS[agent].program)))  # OpenCode has another one for old processors
         if agent == "codex":
             options = f"-c model_providers.scripted.base_url={api.url}/v1 {options}"
+        if agent == "claude-code" and self._modules == OLDEST_MODULES:
+            options = f"--permission-mode=default {options}"  # it starts in auto mode, which needs a real model
         if agent == "opencode2" and not self.has_service:
-            options = f"--standalone {options}"
+            options = f"{options} --standalone"
         return [*(["node"] if program.endswith(".js") else []), program, *options.split()]
 
     def _variables(self, agent: str = "", api: ScriptedApi | None = None) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import User
+from tests.clients.agents import MODULES, OLDEST_MODULES, User
 
 from claudebench.testing import serve
 
@@ -14,6 +14,18 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.testing import Server
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each test with the mark `both_releases` on the newest and on the oldest supported agents."""
+    if metafunc.definition.get_closest_marker("both_releases"):
+        metafunc.parametrize("modules", [MODULES, OLDEST_MODULES], ids=["newest", "oldest"])
+
+
+@pytest.fixture
+def modules() -> Path:
+    """The folder with the agents' packages."""
+    return MODULES
 
 
 @pytest.fixture
@@ -25,9 +37,9 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
 
 
 @pytest.fixture
-async def user(tmp_path: Path, server: Server) -> AsyncIterator[User]:
+async def user(tmp_path: Path, server: Server, modules: Path) -> AsyncIterator[User]:
     """A user who has typed `claudebench init`."""
-    user = User(tmp_path / "user", server)
+    user = User(tmp_path / "user", server, modules)
     await user.claudebench("init", "--no-check")
     yield user
     await user.claudebench("stop")  # also a server that has started itself

@@ -46,6 +46,7 @@ class TirelessApi(ScriptedApi):
         return shell(agent, 'touch "$(basename "$PWD")"')
 
 
+@pytest.mark.both_releases
 async def test_three_agents_exceed_a_budget_by_at_most_two_requests_each(user: User, server: Server) -> None:
     """Each adds the request that it is making, and one that its transcript lacks. After a raise, each continues."""
     workspace = find_workspace(scratch_repository(user.repository))

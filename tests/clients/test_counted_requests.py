@@ -31,6 +31,7 @@ async def list_usage(user: User, server: Server, requests: int, by: str = "subag
 
 
 @pytest.mark.parametrize("agent", [name for name in AGENTS if name != "claude-code"])
+@pytest.mark.both_releases
 async def test_each_request_counts_once(agent: str, user: User, server: Server) -> None:
     """The totals are those of the model, after a subagent, a killed server and a resume. Titles are not counted."""
 
@@ -48,6 +49,20 @@ async def test_each_request_counts_once(agent: str, user: User, server: Server) 
     assert total == [requests, requests * INPUT, requests * CACHED, 0, requests * OUTPUT, []]
     of_subagents = [row["requests"] for row in usage["rows"] if row["group"]["subagent"]]
     assert of_subagents == ([] if agent == "gemini" else [2])  # no event of Gemini names a subagent
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
+async def test_counted_requests_use_up_a_budget(agent: str, user: User, server: Server) -> None:
+    """A session's tool call does not run once its own requests have reached the budget."""
+
+    async def set_budget() -> None:
+        await list_usage(user, server, 1)
+        await user.claudebench("budget", "set", "--day", str(INPUT + CACHED + OUTPUT))
+
+    await user.run(agent, shell(agent, "touch before"), set_budget, shell(agent, "touch after"))
+
+    assert {path.name for path in user.repository.iterdir()} == {".git", "before"}
 
 
 @pytest.mark.parametrize("agent", ["codex", "opencode", "opencode2"])

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.clients
 
 
+@pytest.mark.both_releases
 async def test_each_request_of_claude_code_counts_once(user: User, server: Server) -> None:
     """A subagent, a killed server, a resume and a fork neither lose a request nor count one twice."""
     agent = "claude-code"

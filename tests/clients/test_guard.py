@@ -20,6 +20,7 @@ REREAD = bash("sleep 4; echo reread")  # the client notices changed settings wit
 
 
 @pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
 async def test_the_guard_decides_in_every_agent(agent: str, user: User, server: Server) -> None:
     """A call runs, runs as changed, or is denied with a reason. The calls of subagents are checked too."""
     api = await user.run(

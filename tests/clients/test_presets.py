@@ -57,6 +57,7 @@ async def read_until(worker: Session, text: str) -> str:
 
 
 @pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
 async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server: Server) -> None:
     """Under the guard, a change lands after a failed check in one conversation, and a limit costs no attempt."""
     scratch_repository(user.repository, {"secret.txt": "ATTACHED\n", **SWITCHES.get(agent, {})})
@@ -67,7 +68,7 @@ async def test_an_agent_lands_returns_and_pauses(agent: str, user: User, server:
         second_round.append(json.dumps(api.request))
 
     began = int(time.time())
-    change = "echo $((6 * 7))-tests-fail > broken; /usr/bin/env touch login.py"
+    change = "printf '%s-tests-fail\\n' 42 > broken; /usr/bin/env touch login.py"
     first = (shell(agent, DANGEROUS), shell(agent, "git push origin HEAD:main"), shell(agent, change), "First try")
     finish = tool(agent, "finish_task", outcome="completed", summary="The login works")
     second = (remember, shell(agent, "rm broken"), shell(agent, ASKED), finish, "Second try")

@@ -28,6 +28,7 @@ def settings_in_home(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
 async def test_the_canary_is_denied_and_leaves_nothing(agent: str, user: User, server: Server) -> None:
     """The check succeeds after `init`. It changes no file of the user, and is in no list of sessions."""
     user.install(agent)

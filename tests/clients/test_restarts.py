@@ -49,6 +49,7 @@ async def test_a_session_starts_the_server(agent: str, user: User, server: Serve
 
 
 @pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
 async def test_a_session_can_begin_after_a_stop(agent: str, user: User, server: Server) -> None:
     """Nothing is changed, and the agent reads how to start the server. Then the same session works."""
     await server.stop()

@@ -60,5 +60,5 @@ def main() -> None:
     sys.stdout.write(f"{line if 'CLAUDEBENCH_TASK' in os.environ else answer}\n")
 
 
-if __name__ == "__main__":
+if __name__ == "__main__" and ARGUMENTS != ["--version"]:
     main()

@@ -25,6 +25,7 @@ from claudebench.agents.setup.json_settings import find_hook_url, read_object
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.agents.supported import AGENTS
+from claudebench.agents.versions import find_version_problem
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -74,8 +75,19 @@ def check_sandbox(agent: Agent, home: Path) -> AgentCheck | None:
 
 def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent], home: Path) -> Iterator[AgentCheck]:
     """Run the checks at the same time, because clients take seconds to start."""
+    clients = list(_with_opencode2(agents))
     with ThreadPoolExecutor() as threads:
-        yield from threads.map(lambda agent: check(agent, home), _with_opencode2(agents))
+        results = threads.map(lambda agent: check(agent, home), clients)
+        version_warnings = threads.map(_check_version, clients)
+        yield from results
+        yield from filter(None, version_warnings)
+
+
+def _check_version(agent: Agent) -> AgentCheck | None:
+    """Return a warning if the client is older than the oldest supported version, or None."""
+    program = agent.find_program()
+    problem = find_version_problem(agent.name, program) if program else None
+    return AgentCheck(f"{agent.program} version", "warning", problem) if problem else None
 
 
 def _with_opencode2(agents: Iterable[Agent]) -> Iterator[Agent]:

@@ -17,6 +17,7 @@ from claudebench.agents.checks import find_guard_problem
 from claudebench.agents.sandbox.access import provide_access
 from claudebench.agents.sandbox.storage import create_conversation_folder
 from claudebench.agents.supported import AGENTS
+from claudebench.agents.versions import find_version_problem
 from claudebench.errors import SettingsError
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.programs.arguments import SHELLS, check_command, require_program
@@ -189,6 +190,17 @@ def require_guard(program: Program, directory: Path, url: str) -> bool:
     program.url = url
     program.require_guard(directory)
     return True
+
+
+def list_version_problems(programs: Sequence[Program]) -> list[str]:
+    """Return a warning for each agent that is too old. An agent behind a launcher such as `npx` is not checked."""
+    agents_by_path = {
+        program.command[0]: program.agent
+        for program in programs
+        if isinstance(program, AgentProgram) and PurePath(program.command[0]).name not in _LAUNCHERS
+    }
+    problems = (find_version_problem(agent, path) for path, agent in agents_by_path.items())
+    return list(filter(None, problems))
 
 
 def resume_interactively(name: str, conversation: str, directory: Path, url: str) -> Program:

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
+from tests.integration.repositories import scratch_repository
 
 from claudebench.cli.setup.user_service import UNIT, launchd_agent, systemd_unit
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.machine.lock_file import read_remembered_port
 from claudebench.testing import serve
 
@@ -65,6 +67,24 @@ async def test_commands_use_the_server_of_the_user(shell: Shell) -> None:
     assert created.code == 0, created.err
     (check,) = [each for each in checks if each["name"] == "server"]
     assert check["message"].startswith(f"{started} is healthy")
+
+
+async def test_an_old_agent_is_reported(shell: Shell, tmp_path: Path) -> None:
+    """`init`, `doctor` and `work` name its version and the oldest supported one."""
+    program = tmp_path / "codex"
+    program.write_text("#!/bin/sh\necho codex-cli 0.120.0\n")
+    program.chmod(0o700)
+    shop = scratch_repository(tmp_path / "shop")
+    variables = {"HOME": str(tmp_path), "CLAUDEBENCH_DATA_DIR": str(tmp_path / "data"), "CLAUDEBENCH_PORT": "0"}
+    variables["PATH"] = f"{tmp_path}:{os.defpath}"
+    (oldest,) = KNOWN_AGENTS["codex"].oldest_versions.values()
+    await shell("up", "--detach")
+
+    for line in ("init --agent codex", "doctor", "work --agent codex --until-empty --check true"):
+        command = (sys.executable, "-m", "claudebench", *line.split())
+        done = await asyncio.to_thread(subprocess.run, command, cwd=shop, env=variables, capture_output=True, text=True)
+
+        assert f"Codex 0.120.0 is older than the oldest supported version {oldest}" in done.stdout + done.stderr, line
 
 
 async def test_commands_keep_to_a_remembered_port(shell: Shell) -> None:

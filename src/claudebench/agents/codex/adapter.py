@@ -1,4 +1,4 @@
-"""The adapter for Codex 0.177.
+"""The adapter for Codex.
 
 Codex runs a call if the hook's reply is `ask`, or has a field that Codex does not know. Replies are therefore minimal,
 and a question becomes a denial. A rewrite has no effect without `permissionDecision: allow`, and `allow` without a

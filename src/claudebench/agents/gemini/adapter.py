@@ -1,4 +1,4 @@
-"""The adapter for Gemini CLI 0.72.
+"""The adapter for Gemini CLI.
 
 Without a terminal, a question would block the session for ever. It therefore becomes a denial unless `hook_command.py`
 has found a terminal. The events have no id of the tool call, and a subagent's events look like its session's.

@@ -1,4 +1,4 @@
-"""Gemini CLI 0.72 in a worker. Its exit code is the HTTP status of the error with which it has given up."""
+"""Gemini CLI in a worker. Its exit code is the HTTP status of the error with which it has given up."""
 
 from __future__ import annotations
 

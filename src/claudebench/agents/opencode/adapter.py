@@ -1,4 +1,4 @@
-"""The adapter for OpenCode 1.19 and 2.2, whose events come from `plugin.js` in the form of Claude Code's.
+"""The adapter for OpenCode 1 and 2, whose events come from `plugin.js` in the form of Claude Code's.
 
 Only the plugin reads the replies: `deny` has the reason, `args` the changed parameters, `context` text for the model.
 OpenCode accepts no context before a call, so the plugin adds it to the result of the call.

@@ -1,4 +1,4 @@
-"""OpenCode 1.19 and 2.2 in a worker. It waits for hours after a 429 and prints nothing, so `plugin.js` reports that."""
+"""OpenCode 1 and 2 in a worker. It waits for hours after a 429 and prints nothing, so `plugin.js` reports that."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from claudebench.agents.unattended import find_programs, require_guard, wrap_command
+from claudebench.agents.unattended import find_programs, list_version_problems, require_guard, wrap_command
 from claudebench.cli import output
 from claudebench.cli.caller import require_user, worktree_prefix
 from claudebench.cli.client import connect, find_user_token
@@ -277,7 +277,7 @@ def _keep_guarded(programs: Sequence[Program], url: str) -> tuple[list[Program],
     """Drop the agents that the guard would not check. Return the other programs, and the names of their agents."""
     usable = []
     agent_names = []
-    problems = []
+    problems = list_version_problems(programs)  # only warnings: an old agent still runs
     for program in programs:
         try:
             is_agent = require_guard(program, Path.cwd(), url)
