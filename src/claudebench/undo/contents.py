@@ -28,7 +28,7 @@ from claudebench.undo.versions import (
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from claudebench.undo.journal import Journal
+    from claudebench.undo.database import SnapshotDatabase
     from claudebench.undo.model import UndoLimits
 
 COPIED_BYTES_MAX = 10_000_000  # a larger file is kept outside the database
@@ -39,7 +39,7 @@ _USED_CONTENTS = """SELECT content FROM files
 class ContentStore:
     """The saved contents of a journal, by content id."""
 
-    def __init__(self, journal: Journal, limits: UndoLimits) -> None:
+    def __init__(self, journal: SnapshotDatabase, limits: UndoLimits) -> None:
         self._journal = journal
         self._limits = limits
         self.large = LargeStore(journal)

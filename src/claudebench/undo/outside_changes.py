@@ -112,6 +112,8 @@ class OutsideChanges:
         """Return whether a file was deleted, was emptied, or has lost most of its lines."""
         if ABSENT in (old, new):
             return new == ABSENT
+        if old.is_large:  # its lines are not read
+            return new.large_bytes * 2 < old.large_bytes
         new_data = self._journal.read(new)
         if new_data == b"":
             return old.content != new.content

@@ -134,7 +134,8 @@ class UndoPlanner:
 
         self._fall_back_to_earlier_copies()
         self._keep_open_files(list(self._steps.values()))
-        self._remarks = [step for step in self._remarks if step.action != "unsure" or self._steps[step.path].writes]
+        written_paths = {path for path, step in self._steps.items() if step.writes}
+        self._remarks = [step for step in self._remarks if step.action != "unsure" or step.path in written_paths]
 
         # Skipping or adding one step can affect others, so repeat these checks until nothing changes.
         previous_writes = None
@@ -171,6 +172,10 @@ class UndoPlanner:
                         step.detail = "keeps what git brought"
                 if work.absence:
                     self._remarks.append(FileStep("skip", path, current, current, work.absence))
+
+        database_logs = [path for path in changes_by_path if path.endswith(b"-wal")]
+        for log in database_logs:
+            self._plan_closed_database(log, changes_by_path)
 
         if kept_count := len(git_work.changed_paths - self._steps.keys()):
             checkout = next(iter(self._calls.values())).checkout
@@ -373,6 +378,38 @@ class UndoPlanner:
                     step.target = earlier
                     step.detail = "from an earlier copy; its last changes were not saved"
                     break
+
+    def _plan_closed_database(self, log: bytes, changes_by_path: dict[bytes, list[SavedChange]]) -> None:
+        """Offer to restore a whole SQLite database if the calls changed its write-ahead log, which is gone now.
+
+        When the last program closes a database, SQLite moves the log's content into the main file. The calls' writes
+        can then no longer be separated from later ones.
+        """
+        database = log.removesuffix(b"-wal")
+        if changes_by_path[log][0].new == ABSENT or os.path.lexists(log) or not os.path.isfile(database):
+            return
+        files = list_database_files(database)
+        changes = sorted((change for path in files for change in changes_by_path.get(path, ())), reverse=True)
+        query = "SELECT old_mode, old_content FROM changes WHERE path = ? AND id >= ? ORDER BY id LIMIT 1"
+        is_wanted = self.only or self._with_unsure
+        steps = {}
+        for path in (database, log):
+            current = self._find_current_version(path)
+            row = self._journal.run(query, (path, changes[-1].id)).fetchone()
+            target = FileVersion(*row) if row else current
+            if not all(version == ABSENT or self._journal.contents.has(version) for version in (current, target)):
+                return
+            if target != current:
+                action: Action = "remove" if target == ABSENT else "restore"
+                detail = "reverts the whole database, including what other programs have written since"
+                steps[path] = FileStep(action if is_wanted else "unsure", path, current, target, detail)
+        if not steps:
+            return
+        # After a crash between the two writes, the changes must not count as undone. The log is written last.
+        steps[max(steps)].changes = changes
+        for path in files:
+            self._steps.pop(path, None)
+        self._steps |= steps
 
     def _keep_open_files(self, steps: list[FileStep]) -> None:
         """Skip the files that a running program writes to, even if the user has named them."""

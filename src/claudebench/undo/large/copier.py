@@ -19,13 +19,13 @@ from claudebench.undo.large.copying import open_regular, was_just_written
 from claudebench.undo.large.eviction import EvictionOrder
 from claudebench.undo.large.store import IS_LARGE
 from claudebench.undo.model import FIRST_SCAN_SHARE
-from claudebench.undo.open_files import FileWriter, OpenFiles
+from claudebench.undo.open_files import FileWriter, OpenFiles, list_database_files
 from claudebench.undo.versions import size_in_id
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator, Iterable, Iterator
 
-    from claudebench.undo.journal import Journal
+    from claudebench.undo.database import SnapshotDatabase
     from claudebench.undo.large.store import LargeStore
     from claudebench.undo.model import UndoLimits
 
@@ -65,7 +65,7 @@ class CopyBurst:
 class LargeCopier:
     """Copies large files into their store, within the size limit. `is_due` shows that `copy_all` may find work."""
 
-    def __init__(self, journal: Journal, store: LargeStore, limits: UndoLimits) -> None:
+    def __init__(self, journal: SnapshotDatabase, store: LargeStore, limits: UndoLimits) -> None:
         self._journal = journal
         self._store = store
         self._limits = limits
@@ -89,8 +89,7 @@ class LargeCopier:
     def copy_all(self) -> Iterator[None]:
         """Finish the copies that calls have stopped waiting for, and copy all other files as a precaution."""
         self.is_due = False
-        for content in list(self._running):
-            yield from self._advance(content)
+        yield from self._finish_running()
         yield from self._copy_as_precaution([b""])
 
     def copy_for_call(self, named: list[bytes], trees: list[bytes], until_s: float) -> Generator[None, None, bool]:
@@ -117,16 +116,21 @@ class LargeCopier:
 
     def copy_for_undo(self, calls: Iterable[int]) -> Iterator[None]:
         """Copy the files that an undo of some calls would replace, so that the undo can be undone."""
-        changes = self._journal.list_changes(calls)
-        paths = {change.path for change in changes if change.old.is_large or change.new.is_large}
-        yield from self._copy_needed(paths, spared={change.old.content for change in changes})
+        yield from self._finish_running()  # one of them may be of a file that the calls have deleted
+        query = "SELECT path, old_content FROM changes JOIN authors ON change = id WHERE call = ?"
+        changes = [row for call in calls for row in self._journal.run(query, (call,))]
+        affected = {file for path, _ in changes for file in list_database_files(path)}
+        paths = [path for path, _ in self._list_large_files() if path in affected]
+        yield from self._copy_needed(paths, spared={old_content for _, old_content in changes})
 
     def _copy_needed(self, places: Collection[bytes], spared: Collection[bytes] = ()) -> Iterator[None]:
         """Copy the files at or below some paths. Neither they nor the `spared` contents are evicted for that."""
         files = self.list_uncopied(places)
         if not files:
             return
-        kept = {*spared, *self._list_contents(places)}
+        prefixes = tuple(place + b"/" for place in places)
+        kept = {content for path, content in self._list_large_files() if (path + b"/").startswith(prefixes)}
+        kept.update(spared)
         for file in files:
             if self._can_start(file):
                 if not self._make_room(file.size, self._rank(kept).for_need()):
@@ -170,10 +174,10 @@ class LargeCopier:
         # As a generator, this reads the history only if space is short.
         yield from self._rank().for_precaution(file.path, file.size, self._limits.bytes * KEPT_HISTORY_SHARE)
 
-    def _list_contents(self, places: Iterable[bytes]) -> list[bytes]:
-        prefixes = tuple(place + b"/" for place in places)
+    def _list_large_files(self) -> list[tuple[bytes, bytes]]:
+        """Return the path and content id of each large file."""
         rows = self._journal.run(f"SELECT directory, name, content FROM files WHERE {IS_LARGE}")
-        return [content for directory, name, content in rows if (b"%b/%b/" % (directory, name)).startswith(prefixes)]
+        return [(directory + b"/" + name, content) for directory, name, content in rows]
 
     def _can_start(self, file: UncopiedFile) -> bool:
         if file.size > self._limits.bytes * FILE_SHARE:
@@ -233,6 +237,10 @@ class LargeCopier:
     def _start(self, file: UncopiedFile) -> None:
         self._bursts.setdefault(file.path, CopyBurst(monotonic())).attempts += 1
         self._running[file.content] = self._copy(file)
+
+    def _finish_running(self) -> Iterator[None]:
+        for content in list(self._running):
+            yield from self._advance(content)
 
     def _advance(self, content: bytes) -> Iterator[None]:
         """Run a content's copy to its end, if it has one. Several requests can do that in turns."""

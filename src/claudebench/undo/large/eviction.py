@@ -21,7 +21,7 @@ from claudebench.undo.versions import HASH_BYTES, FileVersion, size_in_id
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.undo.journal import Journal
+    from claudebench.undo.database import SnapshotDatabase
 
 _OLD_VERSIONS = f"""SELECT path, old_content, new_mode, new_content, max(began_s), max(agent) FROM changes
     JOIN authors ON change = changes.id JOIN calls ON call = calls.id
@@ -31,7 +31,7 @@ _OLD_VERSIONS = f"""SELECT path, old_content, new_mode, new_content, max(began_s
 class EvictionOrder:
     """The order in which saved contents are given up. `sizes` has the size of each that may be given up."""
 
-    def __init__(self, journal: Journal, sizes: dict[bytes, int]) -> None:
+    def __init__(self, journal: SnapshotDatabase, sizes: dict[bytes, int]) -> None:
         self._sizes = sizes
         self._roots = [root + b"/" for (root,) in journal.run("SELECT path FROM roots ORDER BY path")]
         rows = journal.run(f"SELECT content, directory FROM files WHERE {IS_LARGE}")

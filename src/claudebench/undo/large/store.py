@@ -22,7 +22,7 @@ from claudebench.undo.versions import HASH_BYTES, size_in_id
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.undo.journal import Journal
+    from claudebench.undo.database import SnapshotDatabase
 
 SAMPLES = 8
 SAMPLE_BYTES = 4_096
@@ -40,7 +40,7 @@ _USES = f"""SELECT content, path FROM (SELECT content, CAST(directory || '/' || 
 class LargeStore:
     """The saved contents of large files, by content id."""
 
-    def __init__(self, journal: Journal) -> None:
+    def __init__(self, journal: SnapshotDatabase) -> None:
         self._journal = journal
         self._folder = os.fsencode(f"{journal.folder}/large")
         os.makedirs(self._folder, exist_ok=True)
