@@ -14,7 +14,7 @@ from tests.support.git import create_repository
 from tests.support.undo import Developer, read_tree, run_shell, undo
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo import contents
+from claudebench.undo import contents, scanner
 from claudebench.undo.large import copier
 from claudebench.undo.model import CallStart, UndoLimits, UndoSelection
 
@@ -44,6 +44,7 @@ for _ in requests.UndoRequests(opened, limits).begin("ada", start, math.inf):
 def snapshots(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalSnapshots]:
     """Snapshots of at most 16 MB, in which a file over 100 kB is large. They copy even where they could clone."""
     monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 100_000)
+    monkeypatch.setattr(scanner, "COPIED_BYTES_MAX", 100_000)
     monkeypatch.setattr("claudebench.undo.large.copying._clone", lambda *_: False)
     with closing(LocalSnapshots(tmp_path / "data", limits=UndoLimits(days=7, bytes=16 * MB))) as opened:
         yield opened
