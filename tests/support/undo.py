@@ -103,13 +103,17 @@ async def list_calls(operator: RawClient, **params: Any) -> Any:
 
 async def wait_for_gaps(client: RawClient, *beginnings: str) -> None:
     """Wait until the workspace has exactly the gaps in protection whose lines begin like this."""
+    lines: list[str] = []
 
     async def has_gaps() -> bool:
         gaps = msgspec.convert((await client.call("problem.list"))["unprotected"], list[ProtectionGap])
-        lines = [gap.describe() for gap in gaps]
+        lines[:] = [gap.describe() for gap in gaps]
         return len(lines) == len(beginnings) and all(map(str.startswith, lines, beginnings))
 
-    await eventually(has_gaps)
+    try:
+        await eventually(has_gaps)
+    except AssertionError:
+        raise AssertionError(f"the gaps are {lines}") from None
 
 
 def describe_steps(plan: Any) -> dict[str, str]:

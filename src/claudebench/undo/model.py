@@ -11,8 +11,9 @@ from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
+# These stand in place of a request id in the messages that the snapshot process sends on its own.
 GAPS_REPORT = -1
-"""Stands in place of a request id when the snapshot process reports the gaps of undo on its own."""
+LOSS_REPORT = -2
 DAMAGED = "damaged"
 """The name of a marker file in the snapshot folder. It shows that a corrupt database was deleted."""
 
@@ -56,12 +57,30 @@ class CallSnapshot(msgspec.Struct, frozen=True):
     is_in_checkout: bool = True
 
 
+Restorable = Literal["all", "part", "nothing"]
+
+
+class CallLoss(msgspec.Struct, frozen=True):
+    """What a call has destroyed, and how much of it an undo restores."""
+
+    what: str
+    restorable: Restorable
+    is_certain: bool = True  # False if the user or another program may have destroyed it
+
+
 class EndedCall(msgspec.Struct, frozen=True):
-    """A call that has changed something. `loss` describes the uncommitted work that it has destroyed, or is ''."""
+    """A call that has changed something. It has a `loss` if it has destroyed uncommitted work."""
 
     id: str
     files: int
-    loss: str
+    loss: CallLoss | None
+
+
+class BackgroundLoss(msgspec.Struct, frozen=True):
+    """The call that started a background command, and the later changes that have destroyed work."""
+
+    start: CallStart
+    changes: EndedCall
 
 
 class SavedCall(msgspec.Struct, rename="camel", kw_only=True):

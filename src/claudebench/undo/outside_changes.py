@@ -55,6 +55,7 @@ class OutsideChanges:
         self._open_rows: dict[bytes, int] = {}  # by root, for its current scan
         self._rows_with_loss: set[int] = set()  # among the open rows
         self._background: dict[bytes, BackgroundCommand] = {}  # by root
+        self.unassessed: dict[int, tuple[bytes, BackgroundCommand]] = {}  # new rows that `BackgroundLosses` checks
 
     def begin_scan(self, workspace: str, roots: list[bytes]) -> None:
         """Put further changes into new rows, and note the workspace of these roots."""
@@ -74,6 +75,10 @@ class OutsideChanges:
         command = self._background.get(self._find_root(path))
         return command if command and time() - command.began_s < BACKGROUND_MAX_S else None
 
+    def list_background(self) -> dict[bytes, BackgroundCommand]:
+        """Return the background commands that may still run, by root."""
+        return {root: command for root in self._background if (command := self.find_background(root))}
+
     def open_row(self, path: bytes) -> int:
         """Return the id of the row to which a change of `path` belongs, and create the row if necessary."""
         root = self._find_root(path)
@@ -82,6 +87,8 @@ class OutsideChanges:
             summary = command.describe() if command else OUTSIDE
             workspace = self.workspaces.get(root, "")
             self._open_rows[root] = self._journal.add_call(workspace, "", summary, [root], running=None)
+            if command:
+                self.unassessed[self._open_rows[root]] = (root, command)
         return self._open_rows[root]
 
     def list_if_notable(self, path: bytes, old: FileVersion, new: FileVersion) -> None:

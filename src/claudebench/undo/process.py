@@ -21,7 +21,7 @@ from time import monotonic
 from claudebench.errors import ClaudeBenchError
 from claudebench.undo.gaps import REPORT_EVERY_S
 from claudebench.undo.journal import FILE, Journal
-from claudebench.undo.model import DAMAGED, GAPS_REPORT, GROWTH_SHARE, KEPT_S
+from claudebench.undo.model import DAMAGED, GAPS_REPORT, GROWTH_SHARE, KEPT_S, LOSS_REPORT
 from claudebench.undo.requests import UndoRequests
 
 TURN_S = 0.005  # how long one job runs before the next gets its turn
@@ -53,6 +53,10 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
     last_expiry_s = monotonic() - EXPIRE_EVERY_S
     last_request_s = monotonic()
     while jobs or monotonic() - last_request_s < IDLE_S:
+        if not jobs:
+            for loss in handlers.background_losses.take_losses():
+                replies.send((LOSS_REPORT, loss))
+            jobs += handlers.background_losses.take_due_scans()
         handlers.gaps.report(lambda gaps: replies.send((GAPS_REPORT, gaps)))
         pause_s = REPORT_EVERY_S if handlers.gaps.is_pending else EXPIRE_IF_FULL_S
         timeout_s = 0 if jobs else pause_s

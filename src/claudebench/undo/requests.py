@@ -20,6 +20,7 @@ import msgspec
 from claudebench.errors import Conflict, InvalidParams, NotFound
 from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
+from claudebench.undo.background_losses import BackgroundLosses
 from claudebench.undo.coverage import DISK_FULL, CheckoutCoverage
 from claudebench.undo.gaps import GapReporter
 from claudebench.undo.git import heads
@@ -98,6 +99,7 @@ class UndoRequests:
         self._scanner = Scanner(journal, self._authors.record)
         self._coverage = CheckoutCoverage(journal, self._scanner)
         self.background = self._scanner.background
+        self.background_losses = BackgroundLosses(journal, self._authors.outside, self._scan)
         self.gaps = GapReporter(self.list_protection)
 
     def resume(self, tokens: set[str]) -> None:

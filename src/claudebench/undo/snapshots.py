@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.machine.repository import find_repository
 from claudebench.undo.gaps import MissCause, UndoGaps
-from claudebench.undo.model import GAPS_REPORT, WAIT_S, CallSnapshot
+from claudebench.undo.model import GAPS_REPORT, LOSS_REPORT, WAIT_S, CallSnapshot
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -65,6 +65,7 @@ class Snapshots:
         self.limits = limits
         self.is_on = is_on
         self.on_end: Callable[[CallStart, Awaitable[EndedCall | None]], Awaitable[object]] = lambda _, scan: scan
+        self.on_background_loss: Callable[[CallStart, EndedCall], Awaitable[object]] = lambda *_: asyncio.sleep(0)
         self.gaps = UndoGaps()
         self.failure = ""  # why the process last failed
         self.failed_s = 0.0  # the monotonic time of that failure
@@ -279,9 +280,11 @@ class Snapshots:
             request_id, result = pickle.loads(await output.readexactly(length))  # noqa: S301 - from our own process
             if request_id == GAPS_REPORT:
                 self.gaps.reported = result
-                continue
-            _, reply = self._unanswered.pop(request_id)
-            reply.set_result(result)
+            elif request_id == LOSS_REPORT:
+                self._start_task(self.on_background_loss(result.start, result.changes))
+            else:
+                _, reply = self._unanswered.pop(request_id)
+                reply.set_result(result)
 
     def _fail_waiting(self) -> None:
         """Answer all waiting requests with an `Unavailable` error."""

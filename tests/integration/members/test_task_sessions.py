@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest.mock import AsyncMock
 
 import pytest
+from tests.support.undo import wait_for_gaps
 
 from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, post
 from claudebench.agents.programs.outage import Outage
@@ -100,11 +101,12 @@ async def test_an_agent_can_do_its_task(team: Team, confined: HookedAgent) -> No
     assert (report["outcome"], report["instanceId"]) == ("question", "claude-2")
 
 
-async def test_an_agent_can_restore_its_worktree(confined: HookedAgent) -> None:
-    """A sandbox has no undo snapshots. That must not make an unattended agent wait for approval."""
+async def test_an_agent_can_restore_its_worktree(team: Team, confined: HookedAgent) -> None:
+    """A sandbox has no undo snapshots. That must not make an unattended agent wait for approval, or raise an alert."""
     run = partial(confined.hook, "PreToolUse", tool_name="Bash")
     for command in ("git restore .", "git checkout 52fed9abaf54 -- tests", "git reset --hard"):
         assert "permissionDecision" not in await run(tool_input={"command": command})
+    await wait_for_gaps(team.operator, "Undo leaves out the task worktrees of")
 
 
 async def test_no_command_route_or_tool_leaves_the_task(team: Team, confined: HookedAgent) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from tests.support.colleagues import read_answer
 from tests.support.git import git
 from tests.support.timeouts import PATIENT_SNAPSHOTS
-from tests.support.undo import LINES, Developer, create_shop, write_files
+from tests.support.undo import LINES, Developer, create_shop, wait_for_gaps, write_files
 
 from claudebench.testing import serve
 
@@ -114,6 +114,7 @@ async def test_remote_server_asks_by_the_rules(shared: Server, workspace: str, s
 
         assert "because the server runs on another machine" in (await judge(ada, "git checkout -- ."))[1]
         assert (await judge(ada, "rm -rf dist"))[0] != "ask"
+        await wait_for_gaps(client, f"Undo leaves out {workspace} (the server runs on another machine")
 
 
 async def test_without_undo_discards_ask(tmp_path: Path, shop: Path) -> None:

@@ -146,6 +146,7 @@ async def test_nothing_is_saved_when_it_is_off(tmp_path: Path, shop: Path) -> No
         await ada.hook("SessionStart", source="startup")
 
         assert await run_recorded(ada, "touch") == "undo is switched off"
+        await wait_for_gaps(agents, "Undo leaves out w (undo is switched off)")
         assert not (server.data_dir / "undo").exists()
 
 

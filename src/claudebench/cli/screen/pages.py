@@ -288,10 +288,16 @@ def describe_reviews(client: TerminalClient, problems: dict[str, Any]) -> list[s
 
 def _describe_destruction(destruction: dict[str, Any]) -> str:
     """Return the alert for a tool call that destroyed work, with the command that undoes it."""
-    return (
-        f"{destruction['instanceId']} destroyed {destruction['what']} {format_duration(destruction['ageMs'])} ago; "
-        f"to undo it: claudebench undo {destruction['call']}; to dismiss it: claudebench open"
-    )
+    verb = "destroyed" if destruction.get("isCertain", True) else "may have destroyed"
+    loss = f"{destruction['instanceId']} {verb} {destruction['what']}"
+    age = f"{format_duration(destruction['ageMs'])} ago"
+    command = f"claudebench undo {destruction['call']}"
+    sentences = {
+        "all": f"{loss} {age}; to undo it: {command}",
+        "part": f"{loss}, {age}; to restore the rest: {command}",
+        "nothing": f"{loss}, {age}",
+    }
+    return f"{sentences[destruction.get('restorable', 'all')]}; to dismiss it: claudebench open"
 
 
 def _describe_pause(pause: dict[str, Any]) -> str:

@@ -700,6 +700,10 @@ class DestroyedWork(ApiType, kw_only=True):
     instance_id: str
     summary: str
     what: str
+    restorable: str = "all"
+    """How much of it an undo restores"""
+    is_certain: bool = True
+    """False if the user or another program may have done it"""
 
 
 class Document(ApiType, kw_only=True):

@@ -22,6 +22,7 @@ from claudebench.domains.sessions.model import read_text_start
 from claudebench.domains.system.metrics import MetricsCollector
 from claudebench.domains.tasks.model import TaskQuestion
 from claudebench.domains.tasks.stored_task import read_question
+from claudebench.undo.model import Restorable
 from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, MissingAgentQueue
 
 if TYPE_CHECKING:
@@ -103,6 +104,12 @@ class DestroyedWork(msgspec.Struct, rename="camel"):
     instance_id: str
     summary: str
     what: str
+    restorable: Annotated[Restorable, Meta(description="How much of it an undo restores")] = "all"
+    is_certain: Annotated[bool, Meta(description="False if the user or another program may have done it")] = True
+
+    @property
+    def verb(self) -> str:
+        return "destroyed" if self.is_certain else "may have destroyed"
 
 
 class SetAsideChange(msgspec.Struct, rename="camel", omit_defaults=True):

@@ -33,6 +33,7 @@ def _services(server: Services) -> Iterable[object]:
     )
     events = undo.UndoEvents(server.connection, snapshots, server.given_ms, list_cache={})
     snapshots.on_end = events.record_call
+    snapshots.on_background_loss = events.record_changes
     server[ProtectionGaps].add_source(snapshots.gaps.find)
     return snapshots, events
 

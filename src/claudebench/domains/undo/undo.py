@@ -25,7 +25,7 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import AllWorkspaces
 from claudebench.domains.events.model import EmitResult
-from claudebench.errors import ClaudeBenchError, Conflict, NotFound, quote_name
+from claudebench.errors import ClaudeBenchError, Conflict, NotFound, quote_name, quote_text
 from claudebench.undo import model
 from claudebench.undo.gaps import SHOWN_S, describe_gaps
 from claudebench.undo.snapshots import Snapshots
@@ -43,6 +43,11 @@ NAMED_MAX = 20  # files named in the message to an agent
 SETTLED_MAX = 5_000  # calls whose loss reports one undo clears
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
 Path = Annotated[str, Meta(min_length=1, max_length=4096, pattern=r"^[^\x00]*\Z")]
+_LOSS_ADVICE: dict[model.Restorable, str] = {
+    "all": "Tell the user now that `claudebench undo {call}` restores it.",
+    "part": "Tell the user now, and that `claudebench undo {call}` restores only what was saved.",
+    "nothing": "Tell the user now. Undo cannot restore it.",
+}
 _encode = msgspec.json.Encoder().encode
 
 
@@ -139,10 +144,18 @@ class UndoEvents:
             return
         if task_number:
             await self.snapshots.request("set_task", ended.id, f"t-{task_number}")
+        await self.record_changes(start, ended)
+
+    async def record_changes(self, start: model.CallStart, ended: model.EndedCall) -> None:
+        """Emit the event of a call's changes, and report any loss to the user and to the agent."""
         self.list_cache.clear()
         origin = Origin(start.workspace, start.agent, given_ms=self.given_ms())
-        text = f"You have destroyed {ended.loss}. Tell the user now that `claudebench undo {ended.id}` restores it."
-        loss = _encode((ended.id, start.agent, start.summary, ended.loss)) if ended.loss else ""
+        text = ""
+        loss = b""
+        if lost := ended.loss:
+            subject = "You have" if lost.is_certain else f"Your command {quote_text(start.summary)} may have"
+            text = f"{subject} destroyed {lost.what}. {_LOSS_ADVICE[lost.restorable].format(call=ended.id)}"
+            loss = _encode((ended.id, start.agent, start.summary, lost.what, lost.restorable, lost.is_certain))
         payload = _encode(CallSaved(ended.id, ended.files))
         await self.connection.change(CALL_ENDED, origin, ended.id, payload, loss, _encode(text))
 

@@ -134,7 +134,8 @@ class Attention:
         if self.problems.loss:
             yield AttentionItem(workspace="", id="loss", text=self.problems.loss)
         for work in self.problems.destroyed:
-            text = f"{work.instance_id} destroyed {work.what}. To undo it: claudebench undo {work.call}"
+            remedy = "" if work.restorable == "nothing" else f". To undo it: claudebench undo {work.call}"
+            text = f"{work.instance_id} {work.verb} {work.what}{remedy}"
             yield AttentionItem(work.workspace, f"destroyed-{work.workspace}-{work.call}", text)
         for halt in self.halts:
             id_ = f"halt-{halt.workspace}{halt.member or ''}"

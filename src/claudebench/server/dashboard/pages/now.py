@@ -161,7 +161,8 @@ def _describe_waiting(attention: Attention, *, is_past: bool) -> Iterator[str]:
     if problems.loss:
         yield f"a loss {_to_be(1, is_past=is_past)} not yet accepted"
     if problems.destroyed:
-        yield f"{count_noun(len(problems.destroyed), 'call')} destroyed uncommitted work"
+        verb = "destroyed" if any(work.is_certain for work in problems.destroyed) else "may have destroyed"
+        yield f"{count_noun(len(problems.destroyed), 'call')} {verb} uncommitted work"
     awaiting_approval = {(question.workspace, question.instance_id) for question in attention.questions}
     if asking_agents := len(awaiting_approval) + len(attention.asking_agents):
         waits = "waits" if asking_agents == 1 else "wait"
