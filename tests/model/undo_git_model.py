@@ -204,7 +204,9 @@ class BusyRepository:
 
     def check_others_work_stays(self, agent: str, before: set[str], after: set[str]) -> None:
         """Only lines that the agent has added go, and only lines that it has deleted appear."""
-        lost = {line for line in before - after if self.added_by.get(line) != agent}
+        # Keeping both sides of a conflict can revive a line that an undo has removed. That is the resolver's doing.
+        revived = self.undone & self.added_by.keys()
+        lost = {line for line in before - after - revived if self.added_by.get(line) != agent}
         assert not lost, f"the lines of others stay: {lost}"
         appeared = {line for line in after - before if self.deleted_by.get(line) != agent}
         assert not appeared, f"nothing else appears: {appeared}"

@@ -321,6 +321,9 @@ class SharedCheckout:
             if not old and any(each.startswith(f"{path}/") for each in after):
                 continue  # a directory for something that has come back
             own = [each for each in self.changes if each.path == path and each.call in calls]
+            if not old and any(call.overlaps for call in calls):
+                # A deletion of uncertain authorship is reverted too, because that destroys nothing.
+                own += [each for each in self.changes if each.path == path and each.call.overlaps]
             for key in ModelChange(ModelCall(), path, old, new).aspects:
                 assert key not in old or any(each.new.get(key) == old[key] for each in own), f"{path} lost {key}"
                 assert key not in new or any(each.old.get(key) == new[key] for each in own), f"{path} got {key}"
@@ -330,6 +333,9 @@ class SharedCheckout:
         changed = {path for path in before | after if before.get(path) != after.get(path)}
         written = {each.path.rstrip("/") for each in plan.steps if each.action not in ("skip", "unsure", "lost")}
         skipped = {each.path.rstrip("/") for each in plan.steps} - written
+        # An unsure path can have a second step for its certain changes, which the row of its directory includes.
+        unsure = {each.path.rstrip("/") for each in plan.steps if each.action == "unsure"}
+        skipped -= {path for path in unsure if any(is_within(path, each) for each in written)}
         assert written <= changed, "each step happens"
         assert not skipped & changed, "a skipped path is left alone"
         assert all(any(is_within(path, each) for each in written) for path in changed), "each change is in a step"
