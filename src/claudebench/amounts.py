@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from claudebench.errors import InvalidParams
 
+UNCOUNTED_PROGRAM = "it has run a task, and no model request was counted"  # a worker's reason for unknown usage
 UNKNOWN = "unknown"
 # A number without a suffix needs at least four digits, because `3` alone might be meant as dollars.
 _AMOUNT = re.compile(r"(?P<number>[0-9]{1,9}(?:\.[0-9]{1,6})?)(?P<suffix>usd|k|m|g|(?<=[0-9]{4}))")

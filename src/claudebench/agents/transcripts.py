@@ -12,13 +12,14 @@ import stat
 from contextlib import suppress
 from datetime import datetime
 from importlib import import_module
+from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 from zlib import crc32
 
 from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
 READ_BYTES = 256 * 1024  # for each read, which then ends with its line
 LINE_BYTES_MAX = 16 * 1024 * 1024
@@ -28,6 +29,8 @@ CHECKSUM_BYTES = 1024
 TIME_MAX_MS = 2**53
 COUNT_MAX = 10**9
 TEXT_MAX = 200  # characters
+LISTED_MAX = 5_000  # folder entries in one search for transcripts
+FOLDERS_MAX = 200
 MISSING = "its transcript was not found"
 
 
@@ -78,6 +81,33 @@ def find_reader(agent: str) -> UsageReader | None:
     with suppress(ModuleNotFoundError):
         return cast("UsageReader", import_module(f"{KNOWN_AGENTS[agent].package}.usage"))
     return None
+
+
+def walk_transcripts(folder: str) -> Iterator[str]:
+    """Yield the transcripts at any depth below a folder. The search is bounded, so the newest folders come first."""
+    pending = [folder]
+    entries_left = LISTED_MAX
+    for _ in range(FOLDERS_MAX):
+        if not pending or not entries_left:
+            return
+        entries = []
+        with suppress(OSError, ValueError), os.scandir(pending.pop()) as listing:
+            entries = list(islice(listing, entries_left))
+            pending += sorted((entry.path for entry in entries if entry.is_dir(follow_symlinks=False)), key=_changed_at)
+        entries_left -= len(entries)
+        yield from (entry.path for entry in entries if entry.name.endswith(".jsonl"))
+
+
+def list_newest(paths: Iterable[str], count: int) -> list[str]:
+    """Return the `count` files that were written last, newest first."""
+    return sorted(paths, key=_changed_at, reverse=True)[:count]
+
+
+def _changed_at(path: str) -> int:
+    try:
+        return os.lstat(path).st_mtime_ns
+    except OSError:  # deleted since it was listed
+        return 0
 
 
 def to_ms(timestamp: str) -> int:

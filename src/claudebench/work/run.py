@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from claudebench.amounts import Amount, describe_usage
+from claudebench.amounts import describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
 from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
@@ -198,6 +198,8 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             execute = partial(_run_and_report, client, programs.run, reporter)
             loop = _create_loop(programs, plan, execute, plan.max_concurrency)
 
+        if programs.budgets:
+            await programs.budgets.announce_own_programs(plan.programs)
         if not plan.until_empty:
             await _report_missing_agents(loop, plan, reporter)
             await _report_missing_sandbox(client, plan, reporter)
@@ -211,7 +213,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
             is_published = await forge.finish(loop) if forge and plan.until_empty else True
 
         if programs.budgets:
-            usage = await programs.budgets.count()
+            usage = await programs.budgets.count_run()
             if description := describe_usage(usage):
                 reporter.announce("usage", f"this run: {description}", usage=usage)
 
@@ -257,9 +259,8 @@ def _create_program_runner(client: AsyncClient, plan: WorkerPlan, reporter: Work
     pool = ProgramPool(plan.programs, client, reporter.announce)
     budgets = None
     if plan.worktrees or plan.agent_names:
-        amount = None if plan.budget is None else Amount.parse(plan.budget)
         resume_command = f"claudebench work --budget {plan.budget}" if plan.until_empty else "claudebench resume"
-        budgets = WorkerBudgets(client, pool, amount, resume_command)
+        budgets = WorkerBudgets(client, pool, plan.budget, resume_command, reporter.announce)
     return ProgramRunner(
         pool=pool,
         client=client,

@@ -178,3 +178,15 @@ async def test_only_a_person_sets_a_valid_budget(agent: CountedAgent, person: Ra
         await person.call("budget.set", task="3usd", day="40")
 
     assert await agent.client.call("budget.get") == {"budgets": [], "uses": []}
+
+
+@pytest.mark.parametrize("file", ["subagents/workflows/wf_1/agent-a1.jsonl", "teams/a/b/c/another-name.jsonl"])
+async def test_a_subagent_is_stopped_wherever_it_writes(file: str, agent: CountedAgent, person: RawClient) -> None:
+    """A subagent's transcript is found at any depth and under any name, beside a link that forms a cycle."""
+    await person.call("budget.set", task="10k")
+    await agent.client.call("session.next_task", {"instanceId": await eventually(agent.find_session)})
+    folder = agent.transcript.with_suffix("")
+    agent.write(agent.line("a", 15_000, agentId="a1"), path=folder / file)
+    (folder / "cycle").symlink_to(folder)
+
+    assert (await agent.hook(agent_id="a1"))["continue"] is False

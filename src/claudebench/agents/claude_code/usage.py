@@ -1,19 +1,19 @@
 """The requests in the transcripts of Claude Code 2.1.
 
 Each block of a reply has a line with the same `message.id`, whose output count can grow. A subagent has its own file.
+Its place below the session's folder depends on what has started the subagent, such as `subagents/workflows/ID/`.
 """
 
 from __future__ import annotations
 
 import os
-from contextlib import suppress
-from itertools import islice
 from typing import Any
 
-from claudebench.agents.transcripts import ModelRequest, to_ms
+from claudebench.agents.transcripts import ModelRequest, list_newest, to_ms, walk_transcripts
 
 MARKERS = (b'"usage"',)
-LISTED_MAX = 150  # entries read from the folder of the subagents' transcripts
+READ_AT_END = 150  # transcripts of subagents
+READ_IF_UNNAMED = 10
 
 
 def find_transcripts(event: dict[str, Any]) -> list[str]:
@@ -22,13 +22,29 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
     subagent = event.get("agent_id")
     if not isinstance(path, str) or not path.endswith(".jsonl"):
         return []
-    folder = f"{path.removesuffix('.jsonl')}/subagents"
+    folder = path.removesuffix(".jsonl")
+    if named := event.get("agent_transcript_path"):
+        return [path, str(named)]
     if subagent:
-        return [path, str(event.get("agent_transcript_path") or f"{folder}/agent-{subagent}.jsonl")]
-    if event.get("hook_event_name") == "Stop":  # the last hook of a subagent is lost while no server runs
-        with suppress(OSError, ValueError), os.scandir(folder) as entries:
-            return [path, *(entry.path for entry in islice(entries, LISTED_MAX) if entry.name.endswith(".jsonl"))]
+        return [path, *_find_subagent(folder, f"agent-{subagent}.jsonl")]
+    # The last hook of a subagent is lost while no server runs, and can precede its last line.
+    if event.get("hook_event_name") in ("Stop", "SessionEnd"):
+        return [path, *list_newest(walk_transcripts(folder), READ_AT_END)]
     return [path]
+
+
+def _find_subagent(folder: str, name: str) -> list[str]:
+    """Return the transcript with this name or, if there is none, those that are most likely to be the subagent's."""
+    usual = f"{folder}/subagents/{name}"
+    if os.path.exists(usual):  # noqa: PTH110 - never raises
+        return [usual]
+    others = []
+    for path in walk_transcripts(folder):
+        if path.endswith(f"/{name}"):
+            return [path]
+        others.append(path)
+    # The file is not written yet, or is not named after the id in the hook.
+    return [usual, *list_newest(others, READ_IF_UNNAMED)]
 
 
 def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:

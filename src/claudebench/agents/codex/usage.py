@@ -17,7 +17,7 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
     """Return the transcripts that an event names."""
     candidates = (event.get("transcript_path"), event.get("agent_transcript_path"))
     paths = [path for path in candidates if isinstance(path, str)]
-    if event.get("hook_event_name") == "Stop" and not paths:  # as with --ephemeral
+    if event.get("hook_event_name") in ("PreToolUse", "Stop") and not paths:  # as with --ephemeral
         return [""]  # this path is never found, so the usage is reported as unknown
     return paths
 

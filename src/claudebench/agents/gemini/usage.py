@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import suppress
-from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.transcripts import ModelRequest, to_ms
+from claudebench.agents.transcripts import ModelRequest, list_newest, to_ms, walk_transcripts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 MARKERS = (b'"tokens"',)
-SUBAGENTS_MAX = 1_000
 SUBAGENTS_READ = 10  # the most recently modified transcripts
 
 
@@ -24,10 +20,7 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
         return []
     # No event names a subagent. Their transcripts are in a folder named after the session.
     folder = f"{path.rpartition('/')[0]}/{event.get('session_id')}"
-    with suppress(OSError, ValueError), os.scandir(folder) as entries:
-        files = [entry.path for entry in islice(entries, SUBAGENTS_MAX) if entry.name.endswith(".jsonl")]
-        return [path, *sorted(files, key=os.path.getmtime)[-SUBAGENTS_READ:]]
-    return [path]
+    return [path, *list_newest(walk_transcripts(folder), SUBAGENTS_READ)]
 
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:

@@ -29,6 +29,8 @@ def send(
 
     The read positions are saved only after the server confirms the usage. Until then, each event repeats it.
     """
+    if not find_reader(agent):  # its plugin has added the counts
+        return post(event)
     try:
         fields = json.loads(event)
         file = _positions_file(fields)
@@ -37,7 +39,8 @@ def send(
         return post(event)
     # Insert two fields before the closing brace, without encoding the event again.
     body = event.rstrip()[:-1] + b',"claudebench_confirm":true,"claudebench_usage":%s}' % json.dumps(usage).encode()
-    can_attach_usage = usage and len(body) <= bytes_max and body.count(b",") < VALUES_MAX
+    # An empty report shows the server that this machine reads the transcripts.
+    can_attach_usage = len(body) <= bytes_max and body.count(b",") < VALUES_MAX
     status, reply = post(body if can_attach_usage else event)
     with suppress(OSError, ValueError, TypeError, AttributeError):  # the caller checks the reply
         answer = json.loads(reply)

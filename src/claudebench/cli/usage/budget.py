@@ -62,6 +62,17 @@ def _print_budgets(reply: dict[str, Any]) -> None:
         hint = f"; to continue: {use.next_step}" if use.used >= use.limit else ""
         lines.append(_member_prefix(use.member) + use.notice + hint)
     output.print_text("\n".join(lines) or "no budget is set; see: claudebench budget set --help")
+    print_uncounted(reply)
+
+
+def print_uncounted(reply: dict[str, Any]) -> None:
+    """Print the agents in a reply of `budget.get` that a budget cannot stop."""
+    from msgspec import convert
+
+    from claudebench.core.protection import ProtectionGap
+
+    for gap in convert(reply.get("uncounted", []), list[ProtectionGap]):
+        output.print_note(gap.describe())
 
 
 def _member_prefix(member: str) -> str:

@@ -11,6 +11,7 @@ import click
 from claudebench.cli import output
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.screen.pages import short_names
+from claudebench.cli.usage.budget import print_uncounted
 from claudebench.errors import NotFound
 from claudebench.known_agents import KNOWN_AGENTS
 
@@ -57,6 +58,7 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
         output.print_note(f"some usage is unknown: {reason}; see claudebench doctor")
     if report.total.unpriced and "model" not in by:
         output.print_note("some requests have no price; to see their models: claudebench usage --by model")
+    print_uncounted(client.call("budget.get"))
 
 
 def _print_groups(client: TerminalClient, by: list[str], rows: list[UsageRow]) -> None:

@@ -180,14 +180,19 @@ class BudgetCommands(CommandGroup):
     """The commands `budget.*`. Right `person`: raise, set."""
 
     def check(
-        self, *, task_id: str | None = None, tool: str | None = None, **options: Unpack[CallOptions],
+        self, *, task_id: str | None = None, tool: str | None = None, run_budget: str | None = None,
+        has_exited: bool | None = None, **options: Unpack[CallOptions],
     ) -> BudgetCheck:
         """Return the used-up budget that stops the caller's agents, or any new warnings. Unknown usage is not counted.
         """
-        return self._run("budget.check", BudgetCheck, options, taskId=task_id, tool=tool)
+        return self._run(
+            "budget.check", BudgetCheck, options, taskId=task_id, tool=tool, runBudget=run_budget,
+            hasExited=has_exited,
+        )
 
     def get(self, **options: Unpack[CallOptions]) -> BudgetList:
-        """Return the budgets for the caller's agents, and how much of each is used."""
+        """Return the budgets for the caller's agents, how much of each is used, and the agents that they cannot stop.
+        """
         return self._run("budget.get", BudgetList, options)
 
     def raise_(self, id: str, **options: Unpack[CallOptions]) -> BudgetLimit:

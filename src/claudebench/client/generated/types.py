@@ -256,10 +256,14 @@ class BatchList(ApiType, kw_only=True):
 
 
 class BudgetCheck(ApiType, kw_only=True):
-    """The budget that stops an agent, and the warnings that the agent has not read yet."""
+    """The budget that stops an agent, and the warnings that the agent has not read yet.
+
+    For a worker, `uncounted` has a notice for each agent of its task that a budget cannot stop.
+    """
 
     reached: BudgetUse | None = None
     warnings: list[str] = []
+    uncounted: list[str] = []
 
 
 class BudgetLimit(ApiType, kw_only=True):
@@ -275,6 +279,8 @@ class BudgetList(ApiType, kw_only=True):
 
     budgets: list[BudgetLimit]
     uses: list[BudgetUse]
+    uncounted: list[ProtectionGap] = []
+    """The agents that a budget cannot stop"""
 
 
 class BudgetUse(ApiType, kw_only=True):

@@ -118,10 +118,14 @@ class BudgetUse(msgspec.Struct, rename="camel"):
 
 
 class BudgetCheck(msgspec.Struct, omit_defaults=True):
-    """The budget that stops an agent, and the warnings that the agent has not read yet."""
+    """The budget that stops an agent, and the warnings that the agent has not read yet.
+
+    For a worker, `uncounted` has a notice for each agent of its task that a budget cannot stop.
+    """
 
     reached: BudgetUse | msgspec.UnsetType = msgspec.UNSET
     warnings: list[str] = []
+    uncounted: list[str] = []
 
 
 @dataclass(slots=True)

@@ -18,6 +18,7 @@ from msgspec import Meta
 from claudebench.amounts import Amount
 from claudebench.core.cluster.halts import TOPIC, BudgetCheck, BudgetUse, Halts
 from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.protection import ProtectionGap
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -25,10 +26,11 @@ from claudebench.core.rpc.context import Context
 from claudebench.core.rpc.empty_request import EmptyRequest
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
-from claudebench.core.store.workspaces import CHECK_WORKSPACE
+from claudebench.core.store.workspaces import CHECK_WORKSPACE, Workspaces
 from claudebench.domains.tasks.model import TaskId, task_number
 from claudebench.domains.usage.counter import UsageCounter
 from claudebench.domains.usage.store import UsageStore
+from claudebench.domains.usage.uncounted import UncountedAgents
 from claudebench.errors import Conflict
 from claudebench.identity import member_of
 
@@ -60,6 +62,8 @@ class CheckBudgets(EmptyRequest, rename="camel"):
 
     task_id: Annotated[TaskId | None, Meta(description="Also check the budget of this task")] = None
     tool: Annotated[str, Meta(description="For hooks: the tool that the session calls")] = ""
+    run_budget: Annotated[str, Meta(max_length=40, description="For workers: the budget of their run")] = ""
+    has_exited: Annotated[bool, Meta(description="For workers: first count the last requests of the task")] = False
 
 
 class BudgetLimit(EventPayload):
@@ -70,11 +74,12 @@ class BudgetLimit(EventPayload):
     member: str
 
 
-class BudgetList(msgspec.Struct):
+class BudgetList(msgspec.Struct, omit_defaults=True):
     """The budgets that cover the caller's agents, and how much today and the sessions' tasks have used."""
 
     budgets: list[BudgetLimit]
     uses: list[BudgetUse]
+    uncounted: Annotated[list[ProtectionGap], Meta(description="The agents that a budget cannot stop")] = []
 
 
 EVENTS = (
@@ -127,8 +132,15 @@ async def raise_budget(request: RaiseBudget, context: Context, halts: Halts, usa
 
 
 @handler("budget.get", right="read", changes=False, policy=UNLIMITED)
-async def get_budgets(request: EmptyRequest, context: Context, halts: Halts, usage: UsageStore) -> BudgetList:  # noqa: ARG001
-    """Return the budgets for the caller's agents, and how much of each is used."""
+async def get_budgets(  # noqa: PLR0917 - the services
+    request: EmptyRequest,  # noqa: ARG001
+    context: Context,
+    halts: Halts,
+    usage: UsageStore,
+    uncounted: UncountedAgents,
+    workspaces: Workspaces,
+) -> BudgetList:
+    """Return the budgets for the caller's agents, how much of each is used, and the agents that they cannot stop."""
     member = context.identity.member
     limits = _list_limits(halts, member)
     uses = await _measure(halts, usage, context.workspace, member)
@@ -137,7 +149,9 @@ async def get_budgets(request: EmptyRequest, context: Context, halts: Halts, usa
         for session in reply.sessions:
             if session.task and member_of(session.instance_id) == member:
                 uses |= await _measure(halts, usage, session.workspace, member, task_number(session.task.id))
-    return BudgetList(limits, list(uses.values()))
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=True)
+    gaps = [gap for gap in await uncounted.find(names) if not member or context.is_operator or gap.member == member]
+    return BudgetList(limits, list(uses.values()), gaps)
 
 
 @handler("budget.check", right="work", changes=False, policy=UNLIMITED)
@@ -151,6 +165,7 @@ async def check(
     instance = context.metadata.instance_id
     warnings = []
     await counter.wait(context.metadata.session_id)  # so that the session's latest requests are included
+    uncounted = [] if request.tool else await _find_uncounted(request, context, counter)
     if request.tool and instance and not task:
         owner = await usage.find_owner(context.workspace, instance)
         task = owner.task
@@ -163,14 +178,27 @@ async def check(
                 await _emit_event(halts, context, "budget.reached", BudgetLimit(use.id, use.amount, use.member))
             if WRAP_UP_TOOLS.fullmatch(request.tool):
                 return BudgetCheck()
-            return BudgetCheck(reached=use)
+            return BudgetCheck(reached=use, uncounted=uncounted)
         if request.tool and use.used >= WARN_AT * use.limit:
             was_warned = await _get_and_set(
                 halts, state_key, f"warned {use.limit} {context.workspace} {instance}", value=1
             )
             if not was_warned:
                 warnings.append(f"Note that {use.notice}. {ADVICE}")
-    return BudgetCheck(warnings=warnings)
+    return BudgetCheck(warnings=warnings, uncounted=uncounted)
+
+
+async def _find_uncounted(request: CheckBudgets, context: Context, counter: UsageCounter) -> list[str]:
+    """Return a notice for each agent of a worker's task that a budget cannot stop."""
+    if not request.task_id:
+        return []
+    if request.run_budget:
+        Amount.parse(request.run_budget)  # refuse an invalid amount before it is kept
+    member = context.identity.member
+    if request.has_exited:
+        await counter.finish(context.workspace, member, request.task_id)
+    gaps = counter.uncounted.find_for_task(context.workspace, member, request.task_id, request.run_budget)
+    return [gap.describe() for gap in gaps]
 
 
 def _list_limits(halts: Halts, member: str) -> list[BudgetLimit]:

@@ -11,13 +11,17 @@ import asyncio
 import contextvars
 from collections import deque
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+from claudebench.agents.transcripts import MISSING, TEXT_MAX, Transcript, find_reader
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
+from claudebench.domains.usage.overdue import ExpectedCounts, WatchedTurn
+from claudebench.domains.usage.uncounted import NO_COUNTS, NOT_REPORTED, NOTHING_COUNTED, REMOTE, SUBAGENTS
 from claudebench.errors import ClaudeBenchError, InvalidParams
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
@@ -28,6 +32,7 @@ if TYPE_CHECKING:
     from claudebench.agents.adapter import HookCall
     from claudebench.agents.transcripts import UsageReader
     from claudebench.core.rpc.context import Caller
+    from claudebench.domains.usage.uncounted import UncountedAgents
 
 EVENT_FIELD = "claudebench_usage"  # the field in which a hook event carries its own usage report
 REREAD_AFTER_S = 1.0
@@ -35,13 +40,18 @@ SESSIONS_MAX = 2_000
 FILES_MAX = 200  # transcripts per session
 REPORTS_MAX = 200  # queued reports per session
 PATH_MAX = 4096
-REMOTE = "it runs on another machine, which has reported no counts"
-NO_COUNTS = "its transcript has no counts"
-NOTHING_COUNTED = (MISSING, REMOTE, NO_COUNTS)
-"""Reasons for unknown usage that become obsolete once one of the session's requests has been counted."""
+FINISH_WITHIN_S = 8.0  # includes the first lookup of a price, on a busy machine
+TOKEN_FIELDS = ("input", "cacheRead", "cacheWrite", "output")
 INVALID = {"unknown": "it has reported counts of an unknown form"}
 _READERS = {agent: find_reader(agent) for agent in KNOWN_AGENTS}
 _warn = ThrottledLog.to_log("warning")
+
+
+class QueuedUsage(NamedTuple):
+    """The parameters of a `usage.report`, and the turn in which they were found."""
+
+    report: dict[str, Any]
+    turn: WatchedTurn
 
 
 @dataclass(slots=True)
@@ -49,15 +59,40 @@ class CountedSession:
     """The state of usage counting for one agent session."""
 
     caller: Caller
+    expected: ExpectedCounts
     params: dict[str, Any] = field(default_factory=dict)  # added to every `usage.report` request
     transcripts: dict[str, Transcript] = field(default_factory=dict)  # by path, most recently used last
     to_read: set[Transcript] = field(default_factory=set)
     to_reread: set[Transcript] = field(default_factory=set)  # read once more when `reread_timer` fires
-    reports: deque[dict[str, Any]] = field(default_factory=deque)  # not yet accepted by the store
-    unknown_reason: str = NO_COUNTS  # why nothing has been counted so far; '' for good after the first request
-    has_stopped: bool = False  # a turn has ended, so there should be some usage by now
+    reports: deque[QueuedUsage] = field(default_factory=deque)  # not yet accepted by the store
+    unknown_reason: str = NOT_REPORTED  # the best explanation, should a count become overdue
+    read_at_s: float = 0  # counts that the agent wrote before this monotonic time are queued or stored
+    needs_hook: bool = False  # its hooks read its transcripts, so no count can arrive before the next hook
     counting: asyncio.Task[None] | None = None
     reread_timer: asyncio.TimerHandle | None = None
+
+    def queue_report(self, report: dict[str, Any]) -> None:
+        self.reports.append(QueuedUsage(report, self.expected.turn))
+
+    def expect_counts(self, event: dict[str, Any], command: str) -> None:
+        """Record what a hook event proves about the session's model requests."""
+        now_s = monotonic()
+        if EVENT_FIELD in event or not self.needs_hook:
+            self.read_at_s = now_s
+        if subagent := event.get("agent_id"):
+            self.expected.note_subagent_hook(str(subagent)[:TEXT_MAX], command, now_s)
+            return
+        # OpenCode ends every turn with Interrupt, also one in which no model has replied.
+        is_end = self.expected.agent == "opencode" and event.get("hook_event_name") == "Interrupt"
+        has_worked = is_end and self.expected.turn.calls
+        self.expected.note_hook("hook.stop" if has_worked else command, now_s)
+
+    def take_overdue_reason(self) -> str:
+        """Return why requests are missing if a count has become overdue, or else ''."""
+        if self.expected.turn.take_overdue(self.read_at_s):
+            return self.unknown_reason
+        subagents = [turn for turn in self.expected.subagents.values() if turn.take_overdue(self.read_at_s)]
+        return SUBAGENTS if subagents and self.expected.was_ever_counted else ""
 
     def queue_transcripts(self, paths: Iterable[str], reader: UsageReader) -> None:
         """Queue transcript files to be read now and again later. Beyond `FILES_MAX`, forget the least recently used."""
@@ -77,10 +112,14 @@ class UsageCounter:
     """Collects each session's usage in the background, and sends it to the `usage.report` command."""
 
     def __init__(
-        self, dispatch: Callable[[str, bytes, Caller], Awaitable[object]], timeouts: Timeouts = DEFAULT_TIMEOUTS
+        self,
+        dispatch: Callable[[str, bytes, Caller], Awaitable[object]],
+        uncounted: UncountedAgents,
+        timeouts: Timeouts = DEFAULT_TIMEOUTS,
     ) -> None:
         """Create the counter. `dispatch` runs a command, given its name, its JSON parameters and the caller."""
         self._dispatch = dispatch
+        self.uncounted = uncounted
         self._wait_s = timeouts.usage_count_s
         self._sessions: dict[str, CountedSession] = {}  # the most recent one last
 
@@ -97,7 +136,8 @@ class UsageCounter:
         is_unreachable = attached_report is None and not shares_files
         reads_transcripts = attached_report is None and not is_unreachable
         paths = reader.find_transcripts(event) if reader and reads_transcripts else ()
-        if not (paths or attached_report or is_unreachable):
+        has_source = paths or attached_report is not None or is_unreachable
+        if not has_source and not self.uncounted.has_budget:  # under a budget, the lack of a source is reported
             return None
         session_id = caller.metadata.session_id
         if not session_id:  # without it, different members' sessions would be mixed up
@@ -107,7 +147,7 @@ class UsageCounter:
             return None
 
         # The sessions form an LRU cache: a used entry moves to the end, and the first entry is evicted.
-        session = self._sessions.pop(session_id, None) or CountedSession(caller)
+        session = self._sessions.pop(session_id, None) or CountedSession(caller, ExpectedCounts(agent))
         self._sessions[session_id] = session
         if len(self._sessions) > SESSIONS_MAX:
             del self._sessions[next(iter(self._sessions))]
@@ -115,11 +155,14 @@ class UsageCounter:
             session.caller = caller
         worker_task = call.params.get("workerTask") or session.params.get("workerTask")
         session.params = {"agent": agent, "workerTask": worker_task}
-        session.has_stopped |= call.command == "hook.stop"
-        if isinstance(attached_report, dict) and len(session.reports) < REPORTS_MAX:
-            session.reports.append(attached_report)
-        if is_unreachable and session.unknown_reason:
-            session.unknown_reason = NO_COUNTS if caller.identity.task else REMOTE
+        if attached_report and isinstance(attached_report, dict) and len(session.reports) < REPORTS_MAX:
+            session.queue_report(attached_report)
+        if reader and attached_report is not None:
+            session.needs_hook = call.command != "hook.session_end"
+        elif is_unreachable and call.command in ("hook.pre_tool", "hook.stop") and reader and not caller.identity.task:
+            session.needs_hook = False  # Claude Code has sent it directly, without our hook program
+            session.unknown_reason = REMOTE
+        session.expect_counts(event, call.command)  # only now, because a prompt carries the previous turn's counts
         if reader and paths:
             session.queue_transcripts(paths, reader)
         return session
@@ -135,6 +178,18 @@ class UsageCounter:
             await asyncio.wait((self._ensure_counting(session),), timeout=within_s or self._wait_s)
             return not session.reports and bool(session.counting and session.counting.done())
         return True
+
+    async def finish(self, workspace: str, member: str, task: str) -> None:
+        """Count the last requests of a worker's agent that has exited, so that its task's usage is complete."""
+        counts = []
+        for session in self._sessions.values():
+            caller = session.caller
+            if (caller.workspace, caller.identity.member, session.params["workerTask"]) == (workspace, member, task):
+                session.to_reread.update(session.transcripts.values())
+                counts.append(self._reread(session))
+                session.read_at_s = inf  # it will write nothing more
+        if counts:
+            await asyncio.wait(counts, timeout=FINISH_WITHIN_S)
 
     async def run(self) -> None:
         """Wait until the server stops, then count the last requests and cancel all background work."""
@@ -167,8 +222,13 @@ class UsageCounter:
         if session.reread_timer:
             session.reread_timer.cancel()
         session.to_read |= session.to_reread
-        session.to_reread = set()
         session.reread_timer = None
+        if not session.needs_hook:
+            session.read_at_s = monotonic()
+        if session.expected.is_waiting and not session.needs_hook:
+            self._schedule_reread(session)
+        else:
+            session.to_reread = set()
         return self._ensure_counting(session)
 
     async def _count(self, session: CountedSession) -> None:
@@ -180,10 +240,8 @@ class UsageCounter:
                     return
             elif session.to_read:
                 await self._read(session, session.to_read.pop())
-            elif session.has_stopped and session.unknown_reason and not session.reread_timer:
-                # A turn has ended and even the second read found nothing, so record that the usage is unknown.
-                session.reports.append({"unknown": session.unknown_reason})
-                session.has_stopped = False
+            elif reason := session.take_overdue_reason():
+                session.queue_report({"unknown": reason})
             else:
                 return
 
@@ -193,25 +251,30 @@ class UsageCounter:
         if transcript.has_more:
             session.to_read.add(transcript)
         is_missing = report.get("unknown") == MISSING  # normal before the model's first reply, so not reported yet
-        if session.unknown_reason:
+        if session.unknown_reason in (NOT_REPORTED, MISSING):
             session.unknown_reason = MISSING if is_missing else NO_COUNTS
+        if session.unknown_reason == MISSING and session.expected.turn.calls:
+            session.expected.turn.expect_count(monotonic())  # even an agent that counts late has saved its prompt
         if report and not is_missing:
-            session.reports.append(report)
+            session.queue_report(report)
 
     async def _send_report(self, session: CountedSession) -> bool:
         """Send the oldest report, and return False if it must be retried. An invalid one is replaced by INVALID."""
-        report = session.reports[0]
+        report, turn = session.reports[0]
         try:
             await self._dispatch("usage.report", msgspec.json.encode(report | session.params), session.caller)
         except InvalidParams as error:
             _warn("the usage of a session was not counted", error=error.message)
             if report is not INVALID:
-                session.reports.append(INVALID)
+                session.queue_report(INVALID)
         except ClaudeBenchError:
             return False
         else:
-            # After real counts or a more specific reason, there is no need to report that nothing was counted.
-            if report.get("requests") or report.get("unknown") not in (None, *NOTHING_COUNTED):
-                session.unknown_reason = ""
+            # Some gateways return 0 for every count.
+            counted = [request for request in report.get("requests", ()) if any(map(request.get, TOKEN_FIELDS))]
+            if counted:
+                session.expected.note_counts(turn, of_subagent=any(request.get("subagent") for request in counted))
+            elif report.get("unknown", "") not in ("", SUBAGENTS, *NOTHING_COUNTED):
+                session.unknown_reason = report["unknown"]  # it is more specific
         session.reports.popleft()
         return True

@@ -4,25 +4,37 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.core.cluster.halts import Halts
 from claudebench.core.domain import Domain
 from claudebench.core.patterns.label import Pattern
+from claudebench.core.protection import ProtectionGaps
+from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.dispatcher import Dispatcher
 from claudebench.domains.usage import budgets, store, usage
 from claudebench.domains.usage.counter import UsageCounter
 from claudebench.domains.usage.prices import Prices
+from claudebench.domains.usage.uncounted import UncountedAgents
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from claudebench.core.domain import Services
+    from claudebench.domains.sessions.model import SessionInfo
 
 
 def _services(server: Services) -> Iterable[object]:
+    async def list_sessions(workspace: str) -> list[SessionInfo]:
+        reply, *_ = await server[Dispatcher].dispatch("session.list", b"{}", Caller(workspace))
+        return list(reply.sessions)
+
+    uncounted = UncountedAgents(server[Halts], list_sessions)
+    server[ProtectionGaps].add_source(uncounted.find)
     counter = UsageCounter(
         lambda *call: server[Dispatcher].dispatch(*call),  # noqa: PLW0108 - it is created later
+        uncounted,
         server.settings.timeouts,
     )
-    return store.UsageStore(server.connection, server.given_ms), counter, Prices(server.settings.prices)
+    return store.UsageStore(server.connection, server.given_ms), counter, uncounted, Prices(server.settings.prices)
 
 
 DOMAIN = Domain(

@@ -12,13 +12,15 @@ from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
 from claudebench.domains.tasks.model import task_number
 from claudebench.domains.usage import model
-from claudebench.domains.usage.counter import NOTHING_COUNTED
 from claudebench.domains.usage.prices import Prices
 from claudebench.domains.usage.store import DAY_MS, SEEN_DAYS, UsageCounts, UsageKey, UsageStore, local_date
+from claudebench.domains.usage.uncounted import NOTHING_COUNTED, UncountedAgents
 
 
 @handler("usage.report", right="work", transports=HOOK_TRANSPORTS, policy=UNLIMITED, idempotent=True)
-async def report(request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices) -> model.UsageCounted:
+async def report(
+    request: model.ReportUsage, context: Context, store: UsageStore, prices: Prices, uncounted: UncountedAgents
+) -> model.UsageCounted:
     """Count the calling session's model requests, each only once. Requests older than 7 days are ignored."""
     now_ms = store.now_ms()
     member = context.identity.member
@@ -48,9 +50,12 @@ async def report(request: model.ReportUsage, context: Context, store: UsageStore
         day = local_date(min(reported.at_ms, now_ms))  # the agent's clock may be ahead
         key = key_by_subagent[reported.subagent]._replace(day=day, model=reported.model)
         rows.append((key, reported, microdollars))
+        if reported.input or reported.cache_read or reported.cache_write or reported.output:
+            uncounted.note_request(key, has_price=microdollars is not None)
     if request.unknown:  # an empty row records the reason
         key = key_by_subagent[""]._replace(unknown=request.unknown)
         rows.append((key, model.ReportedRequest(id="", at_ms=now_ms, model=""), 0))
+        uncounted.note_unknown(key)
     limits = [
         model.AgentLimit(limit.minutes, limit.percent, limit.resets_at_ms, request.agent, member)
         for limit in request.limits
@@ -68,7 +73,7 @@ async def list_usage(request: model.ListUsage, context: Context, store: UsageSto
     else:
         scopes = [str(today - timedelta(days=days_ago)) for days_ago in range(request.days)]
     rows, limits = await store.read(scopes)
-    counted_sessions = {(key.workspace, key.session) for key, counts in rows if counts.requests}
+    counted_sessions = {(key.workspace, key.session) for key, counts in rows if counts.tokens}
     total = model.UsageRow.empty()
     groups: dict[tuple[str, ...], model.UsageRow] = defaultdict(model.UsageRow.empty)
     for key, counts in rows:

@@ -7,6 +7,7 @@ response is therefore a 200 with a native denial.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -20,13 +21,14 @@ from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.domains.sessions.processes import is_headless
+from claudebench.domains.usage.counter import EVENT_FIELD
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.transports.headers import read_clues, read_wait_s, read_worker_task
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Mapping
+    from collections.abc import Awaitable, Callable, Mapping
 
     from claudebench.agents.adapter import Adapter, HookCall, Json, SessionClues
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
@@ -41,6 +43,7 @@ USAGE_EVENT = "Usage"  # only carries requests to models
 # The sender repeats its token counts until a reply confirms them in this field. A reply waits CONFIRM_S for that.
 CONFIRM_FIELD = "claudebench_confirm"
 CONFIRM_S = 0.25
+SHOW_MESSAGES = ("claude-code", "codex", "gemini")  # these agents show a reply's `systemMessage` to their user
 _decode = msgspec.json.Decoder().decode
 
 
@@ -149,9 +152,29 @@ async def _decide(
             access.usage.start(counted)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, caller.host)
-    if counted and CONFIRM_FIELD in event:
-        return adapter.answer(event, outcome) | {CONFIRM_FIELD: await access.usage.wait(session.session_id, CONFIRM_S)}
-    return adapter.answer(event, outcome)
+    if not counted:
+        return adapter.answer(event, outcome)
+    take_notice = partial(access.usage.uncounted.take_notice, session.workspace, session.instance_id)
+    reply = _answer_with_budget_notice(adapter, event, call, outcome, take_notice)
+    if CONFIRM_FIELD in event:
+        has_counts = bool(event.get(EVENT_FIELD))
+        return reply | {CONFIRM_FIELD: not has_counts or await access.usage.wait(session.session_id, CONFIRM_S)}
+    return reply
+
+
+def _answer_with_budget_notice(
+    adapter: Adapter, event: Json, call: HookCall, outcome: Json, take_notice: Callable[[], str]
+) -> Json:
+    """Return the agent's native reply. If a budget cannot stop the session, one reply also carries that notice."""
+    is_allowed_call = call.command == "hook.pre_tool" and outcome["decision"] == "allow"
+    shows_messages = call.params["agent"] in SHOW_MESSAGES
+    has_room = is_allowed_call or (shows_messages and call.command in ("hook.user_prompt", "hook.stop"))
+    notice = take_notice() if has_room else ""
+    if not notice:
+        return adapter.answer(event, outcome)
+    if shows_messages:
+        return adapter.answer(event, outcome) | {"systemMessage": notice}
+    return adapter.answer(event, outcome | {"warnings": [*outcome["warnings"], f"Tell the user: {notice}."]})
 
 
 async def _add_worker_task(call: HookCall, headers: Mapping[bytes, bytes], access: CallerAccess) -> None:

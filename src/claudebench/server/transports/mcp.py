@@ -299,6 +299,7 @@ async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[b
         session = await _find_session(access, _find_clues(params.meta, headers))
         if session.instance_id or access.identity.task:  # a task token cannot name its instance in a header
             metadata = msgspec.structs.replace(metadata, instance_id=session.instance_id, session_id=session.session_id)
+        access.usage.uncounted.note_mcp_call(session.workspace, session.instance_id, session.agent)
         caller = Caller(session.workspace, access.identity, metadata, "mcp", access.address)
         arguments = envelope.EMPTY_PARAMS if bytes(params.arguments) == b"null" else params.arguments
         result, _, age_ms = await access.dispatcher.dispatch(command.name, arguments, caller)

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, deque
 from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from claudebench.amounts import UNCOUNTED_PROGRAM, Amount
 from claudebench.errors import ClaudeBenchError
+from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.programs.pool import wait_forever
 from claudebench.worker.job import AskUser, Job, Paused
-from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
-    from claudebench.amounts import Amount
+    from collections.abc import Callable, Iterable
+
     from claudebench.client.async_client import AsyncClient
     from claudebench.work.programs.pool import ProgramPool
-    from claudebench.work.programs.program import Ending
+    from claudebench.work.programs.program import Ending, Program
 
 POLL_S = 0.5  # much less than the time for which the server holds back a denial
 TASKS_MAX = 1_000  # task ids in one call of `usage.list`
@@ -27,17 +29,55 @@ COUNTS = ("requests", "total", "microdollars", "unpriced")
 class WorkerBudgets:
     """Tracks the usage of a worker's tasks, and stops their programs when a budget is used up.
 
-    `amount` is the budget of this run. `next_step` is the command with which the user continues after it.
+    `amount` is the budget of this run, such as `10usd`. `next_step` is the command with which the user continues after
+    it. `announce` receives an event's name and a text for the user.
     """
 
-    def __init__(self, client: AsyncClient, pool: ProgramPool, amount: Amount | None, next_step: str) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        pool: ProgramPool,
+        amount: str | None,
+        next_step: str,
+        announce: Callable[[str, str], None],
+    ) -> None:
         self._client = client
         self._pool = pool
-        self._run_budget = amount
+        self._run_budget = None if amount is None else Amount.parse(amount)
+        self._run_budget_text = amount or ""
+        self._announce = announce
+        self._announced: deque[str] = deque(maxlen=TASKS_MAX)
+        self._unfinished: set[str] = set()  # tasks whose last requests the server may not have counted yet
         self._next_step = next_step
         self._run_usage = Counter(dict.fromkeys(COUNTS, 0))
         self._charged: Counter[str] = Counter()  # what counts against the run's budget; cleared when the user resumes
         self._usage_by_task: dict[str, Counter[str]] = {}  # each task's usage when it was last read
+
+    async def announce_own_programs(self, programs: Iterable[Program]) -> None:
+        """Warn about the user's own programs if a budget is set. Only a run shows whether they start an agent."""
+        agents = {agent.program for agent in KNOWN_AGENTS.values()}
+        for program in programs:
+            if not program.agent and program.name not in agents and await self._has_budget():
+                condition = "unless it starts an agent that claudebench init has set up"
+                self._announce("budget", f"The budget cannot stop {program.name}, {condition}")
+
+    async def finish(self, job: Job, program: Program, ending: Ending) -> None:
+        """Wait until the requests of a program that has exited are counted. Under a budget, report if it had none."""
+        reply = await self._check(taskId=job.id, hasExited=True)
+        self._unfinished.discard(job.id)
+        may_have_no_request = program.agent and ending.code != 0  # for example, its login has expired
+        if reply.get("uncounted") or may_have_no_request or not await self._has_budget():
+            return
+        usage = await self._call("usage.list", tasks=[job.id])
+        if usage and not usage["total"]["requests"]:
+            await self._call("usage.report", agent=program.name, unknown=UNCOUNTED_PROGRAM, workerTask=job.id)
+            await self._check(taskId=job.id)
+
+    async def count_run(self) -> dict[str, Any]:
+        """Return the run's final usage, including the last requests of programs that were interrupted."""
+        while self._unfinished:
+            await self._check(taskId=self._unfinished.pop(), hasExited=True)
+        return await self.count()
 
     async def count(self, *ids: str) -> dict[str, Any]:
         """Read the usage of these tasks (default: the latest ones). Return the run's total as a `usage.list` row.
@@ -54,9 +94,6 @@ class WorkerBudgets:
             current = Counter({name: row.get(name, 0) for name in COUNTS})
             # The first reading is the baseline, because a task can have usage from before this run.
             increase = current - self._usage_by_task.setdefault(task_id, current)
-            is_first_unpriced = increase["unpriced"] and not self._run_usage["unpriced"]
-            if is_first_unpriced and self._run_budget and self._run_budget.is_dollars:
-                log.warning("a model has no price, so the budget of this run omits it; see: claudebench doctor")
             self._usage_by_task[task_id].update(increase)
             self._run_usage.update(increase)
             self._charged.update(increase)
@@ -67,7 +104,7 @@ class WorkerBudgets:
 
         `params` is either `taskId`, or empty to check only the daily budget.
         """
-        return (await self._call("budget.check", **params)).get("reached")
+        return (await self._check(**params)).get("reached")
 
     async def require(self, job: Job) -> None:
         """Make sure that all budgets allow a program to start.
@@ -95,6 +132,7 @@ class WorkerBudgets:
         For a budget of the server, this waits until a tool call is denied, so that the agent can still leave notes.
         """
         began_s = monotonic()
+        self._unfinished.add(job.id)
         while not self._is_run_budget_used_up():
             await asyncio.sleep(POLL_S)
             if self._run_budget:
@@ -107,6 +145,18 @@ class WorkerBudgets:
         if not limit.expired():
             ending.is_over_budget = True
             limit.reschedule(0)
+
+    async def _check(self, **params: object) -> dict[str, Any]:
+        """Return the reply of `budget.check` for these fields, and announce each agent that a budget cannot stop."""
+        reply = await self._call("budget.check", runBudget=self._run_budget_text, **params)
+        for notice in reply.get("uncounted", ()):
+            if notice not in self._announced:
+                self._announced.append(notice)
+                self._announce("budget", notice)
+        return reply
+
+    async def _has_budget(self) -> bool:
+        return bool(self._run_budget or (await self._call("budget.get")).get("budgets"))
 
     def _is_run_budget_used_up(self) -> bool:
         if not self._run_budget:

@@ -246,16 +246,18 @@ class ProgramRunner:
         ending.output = str(output)
         ending.seconds = monotonic() - began_s
         program.finish(ending, assignment)
-        await self._read_report(job, ending)
+        await self._read_report(job, program, ending)
         return ending
 
-    async def _read_report(self, job: Job, ending: Ending) -> None:
+    async def _read_report(self, job: Job, program: Program, ending: Ending) -> None:
         """Add the server's report to `ending`. Raise TaskInterrupted if a halt, not a budget, stopped the agent."""
         ending.report = await self.call("agent.get_report", taskId=job.id, withinMs=round(ending.seconds * 1000))
         if ending.report["halted"] and not ending.is_over_budget:
             if not (self.budgets and await self.budgets.find_reached(taskId=job.id)):
                 raise TaskInterrupted("the agents are halted")
             ending.is_over_budget = True
+        if self.budgets:
+            await self.budgets.finish(job, program, ending)
 
     async def _replace_token(
         self, job: Job, program: Program, assignment: Assignment, env: dict[str, str]

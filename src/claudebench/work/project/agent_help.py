@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.worktrees import Worktrees
     from claudebench.worker.job import Job
 
-BUDGET = Amount.parse("1M")  # in tokens, because a budget in dollars does not stop a model without a known price
+BUDGET = "1M"  # in tokens, because a budget in dollars does not stop a model without a known price
 TIME_LIMIT_S = 600.0
 TASK_TYPE = "claudebench.find_commands"
 ANSWER_FILE = "proposed-commands.json"
@@ -119,7 +119,7 @@ class AgentHelp:
     def limits(self) -> str:
         """The limits of a run, for the user. Only a known agent's tokens are sure to be counted."""
         time_limit = f"{TIME_LIMIT_S / 60:g} minutes"
-        return f"{BUDGET} and {time_limit}" if self._programs[0].agent else time_limit
+        return f"{Amount.parse(BUDGET)} and {time_limit}" if self._programs[0].agent else time_limit
 
     async def propose(self, worktrees: Worktrees, commit: str, earlier_try: str) -> ProjectCommands:
         """Run the agent on a commit, and return its unconfirmed commands. `earlier_try` is added to its instructions.
@@ -163,7 +163,7 @@ class AgentHelp:
         """Claim the task and run the program once. Return a description of how the run has ended."""
         program = self._programs[0]
         pool = ProgramPool([program], self._client, self._reporter.announce)
-        budgets = WorkerBudgets(self._client, pool, BUDGET, next_step="claudebench work")
+        budgets = WorkerBudgets(self._client, pool, BUDGET, "claudebench work", self._reporter.announce)
         runner = ProgramRunner(
             pool=pool,
             client=self._client,
@@ -191,7 +191,7 @@ class AgentHelp:
                 await loop.run(until_empty=True)
         if loop.is_stopping:
             raise asyncio.CancelledError
-        if usage := describe_usage(await budgets.count()):
+        if usage := describe_usage(await budgets.count_run()):
             self._reporter.announce("usage", f"{program.name} has used {usage}")
         return ending
 
