@@ -14,6 +14,7 @@ from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 from tests.integration.usage.test_usage_counting import CountedAgent
 from tests.integration.work.backlog import Backlog
+from tests.support.pages import read_page
 from tests.support.team import open_team
 from tests.support.timeouts import PATIENT_BUDGETS
 
@@ -161,3 +162,18 @@ async def work(backlog: Backlog, *options: str) -> str:
     """Work through a backlog, and return the output."""
     words = ("work", "--until-empty", "--check", "", *options, *backlog.address, *backlog.program)
     return (await run_command(backlog.shop, *words, environment=backlog.variables)).out
+
+
+async def test_the_screen_and_the_dashboard_name_the_agent(
+    team: Team, uncounting_server: Server, tmp_path: Path
+) -> None:
+    """An agent that is not counted appears among the things that need the user."""
+    await CountedAgent(team.agents, team.workspace, tmp_path).hook()
+    (name,) = await eventually(partial(list_reasons, team))
+
+    page = await read_page(team.operator, f"/w/{team.workspace}/")
+    screen = await run_command(tmp_path, environment={"CLAUDEBENCH_URL": uncounting_server.url})
+
+    assert "The budget cannot stop 1 agent" in page
+    assert f"The budget cannot stop {name}" in page
+    assert "The budget cannot stop" in screen.out + screen.err
