@@ -22,17 +22,14 @@ from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.repository import find_git_directory
-from claudebench.undo.evidence import CallEvidence, PathGlobs, resolve_globs
 from claudebench.undo.history import HEAD
 from claudebench.undo.journal import ABSENT, is_within
 from claudebench.undo.model import CallStart  # noqa: TC001 - a saved call is decoded by these types
 from claudebench.undo.outside_changes import OutsideChanges
+from claudebench.undo.path_globs import PathGlobs, resolve_globs
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from claudebench.undo.journal import FileVersion, Journal, SavedChange
-    from claudebench.undo.priorities.ignores import GitIgnores
 
 ROOTS_MAX = 8  # checkouts scanned for one call
 _PREVIOUS_AUTHOR = """SELECT agent, is_sure FROM changes JOIN authors ON change = changes.id
@@ -250,8 +247,8 @@ class ChangeAuthors:
         latest_by_agent = {call.start.agent: call for call, _ in candidates if call.start.agent in best_agents}
         return list(latest_by_agent.values())
 
-    def confirm(self, call: RunningCall, since_s: float, ignores: GitIgnores) -> Iterator[None]:
-        """Mark an ended call as the certain author of the changes for which there is evidence.
+    def confirm(self, call: RunningCall, since_s: float) -> list[SavedChange]:
+        """Record that a call has reported its end, and return the changes that certainly happened while it ran.
 
         If `since_s` is not 0, the call only started to run at that Unix time, for example after a permission dialog.
         Earlier changes are then no longer attributed to it.
@@ -264,11 +261,9 @@ class ChangeAuthors:
                 self._move_outside(call, change)
             elif call.is_sure or change.path in call.files:
                 timely_changes.append(change)
-        if not timely_changes:
-            return
-        if call.is_sure:
+        if timely_changes and call.is_sure:
             self._journal.run("REPLACE INTO confirmed_calls VALUES (?)", (call.id,))
-        yield from CallEvidence(self._journal, ignores, call, timely_changes).mark_certain()
+        return timely_changes
 
     def _move_outside(self, call: RunningCall, change: SavedChange) -> None:
         """Take a change away from a call. Without another possible author, it becomes a change outside of any call."""

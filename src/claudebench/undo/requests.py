@@ -22,6 +22,7 @@ from claudebench.undo import history, model, restore
 from claudebench.undo.authors import ChangeAuthors, RunningCall, session_of_agent
 from claudebench.undo.background_losses import BackgroundLosses
 from claudebench.undo.coverage import DISK_FULL, CheckoutCoverage
+from claudebench.undo.evidence import CallEvidence
 from claudebench.undo.gaps import GapReporter
 from claudebench.undo.git import heads
 from claudebench.undo.journal import ABSENT, is_within
@@ -205,7 +206,8 @@ class UndoRequests:
         heads.record_end(self._journal, call.id)
         if not is_late:
             # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
-            yield from self._authors.confirm(call, since_s if has_run else time(), self._scanner.ignores)
+            timely_changes = self._authors.confirm(call, since_s if has_run else time())
+            yield from CallEvidence(self._journal, self._scanner.ignores, call, timely_changes).mark_certain()
         if has_run and (goes_on or call.start.goes_on):
             self._authors.outside.add_background(call.start, call.trees)
         self._journal.update_call(call.id, running=None)
