@@ -43,7 +43,9 @@ CHILD_MISSING = "A process of this server has ended, and is not running again ye
 # The start of a request. The group `command` matches a POST to `/rpc` or to a command's path, but not to a hook.
 _REQUEST = re.compile(rb"(?P<command>POST (?:/w/[^/ ]+)?+/(?:rpc |(?!hooks/)\w+/))|(?:GET|HEAD|POST|DELETE) /")
 # The commands that need state in the main process's memory.
-_MAIN_ONLY_COMMAND = re.compile(rb"system[./]health|problem[./]list|limit[./](?:set|list)|[/\"]undo[./]")
+_MAIN_ONLY_COMMAND = re.compile(
+    rb"system[./]health|problem[./]list|limit[./](?:set|list)|usage[./]report|[/\"](?:undo|budget)[./]"
+)
 
 
 def read_child_spec() -> tuple[Settings, ChildSpec]:
