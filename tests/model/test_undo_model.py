@@ -19,6 +19,7 @@ from claudebench.undo.journal import Journal
 from claudebench.undo.plan import UndoPlanner
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from pathlib import Path
 
 UNDOS = {SharedCheckout: 12, BusyRepository: 4}  # in a run
@@ -57,7 +58,7 @@ def _watching(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 
 
 def run_seeds(
-    folder: Path, seeds: range, model: type[SharedCheckout | BusyRepository] = SharedCheckout
+    folder: Path, seeds: Iterable[int], model: type[SharedCheckout | BusyRepository] = SharedCheckout
 ) -> Counter[str]:
     """Make one run for each seed, and return what they have seen."""
     seen: Counter[str] = Counter()
@@ -99,7 +100,8 @@ def test_the_model_finds_a_planted_fault(tmp_path: Path, monkeypatch: pytest.Mon
 
 def test_random_undos_keep_what_git_brought(tmp_path: Path) -> None:
     """With pulls, rebases, switches and a background writer, only the agent's lines go, or the preview warns."""
-    assert run_seeds(tmp_path, range(4), BusyRepository).keys() >= GIT_CHECKED
+    # The last two seeds have found bugs: a stash on another branch, and a background write during a rebase.
+    assert run_seeds(tmp_path, (0, 1, 13, 238), BusyRepository).keys() >= GIT_CHECKED
 
 
 @pytest.mark.soak

@@ -320,18 +320,24 @@ class FileReplay:
         return FileVersion(modes[0] if modes else entry.mode, self._journal.save(data))
 
     def _has_unexplained_lines(self, changes: list[SavedChange], incoming: list[GitOperation]) -> bool:
-        """Return whether a change of uncertain authorship has left a line that git did not bring.
+        """Return whether a change of uncertain authorship has added or removed a line for good, and git has not.
 
         The command that stops at a conflict does not name the file, so its change is always uncertain.
         """
         if self._journal.read(changes[-1].new) is None:
             return True
-        new_lines = self._read_lines(changes[-1].new) - self._read_lines(changes[0].old)
+        old_lines = self._read_lines(changes[0].old)
+        new_lines = self._read_lines(changes[-1].new)
+        added = new_lines - old_lines
+        removed = old_lines - new_lines
         for operation in incoming:
-            new_lines -= self._read_committed_lines(operation.result)
+            incoming_lines = self._read_committed_lines(operation.result)
+            added -= incoming_lines
+            removed -= self._read_committed_lines(operation.base) - incoming_lines
+        unexplained = added | removed
         for change in changes:
-            added = new_lines & (self._read_lines(change.new) - self._read_lines(change.old))
-            if change.is_unclear and not all(line.startswith(_CONFLICT_MARKERS) for line in added):
+            lines = unexplained & (self._read_lines(change.old) ^ self._read_lines(change.new))
+            if change.is_unclear and not all(line.startswith(_CONFLICT_MARKERS) for line in lines):
                 return True
         return False
 
