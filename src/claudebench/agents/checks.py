@@ -25,7 +25,7 @@ from claudebench.agents.setup.json_settings import find_hook_url, read_object
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import decode, user_folder
 from claudebench.agents.supported import AGENTS
-from claudebench.agents.versions import find_version_problem
+from claudebench.agents.versions import find_unknown_events_problem, find_version_problem
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -84,9 +84,13 @@ def _run_all(check: Callable[[Agent, Path], AgentCheck], agents: Iterable[Agent]
 
 
 def _check_version(agent: Agent) -> AgentCheck | None:
-    """Return a warning if the client is older than the oldest supported version, or None."""
+    """Return a warning if the client is older than the oldest supported version, or lacks hook events."""
     program = agent.find_program()
-    problem = find_version_problem(agent.name, program) if program else None
+    if not program:
+        return None
+    problem = find_version_problem(agent.name, program)
+    if not problem and agent.name == "claude-code":
+        problem = find_unknown_events_problem(program)
     return AgentCheck(f"{agent.program} version", "warning", problem) if problem else None
 
 

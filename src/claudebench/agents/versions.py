@@ -29,6 +29,8 @@ class AgentVersion(NamedTuple):
 
 
 UNRELEASED = AgentVersion(0, 0, 0)  # what a build from source reports
+CLAUDE_WITH_ALL_EVENTS = AgentVersion(2, 1, 335)
+"""`init` also gives all hooks to an earlier Claude Code, so that the guard is complete once that has updated itself."""
 
 
 def find_version_problem(name: str, program: str) -> str | None:
@@ -46,6 +48,17 @@ def find_version_problem(name: str, program: str) -> str | None:
     if version >= oldest:
         return None
     return f"{agent.title} {version} is older than the oldest supported version {oldest}; update it"
+
+
+def find_unknown_events_problem(program: str) -> str | None:
+    """Return a warning if a Claude Code is too old to know the events of all our hooks."""
+    version = _request_version(program)
+    if version is None or version >= CLAUDE_WITH_ALL_EVENTS:
+        return None
+    return (
+        f"Claude Code {version} warns of unknown hook events at each start, and may run the commands in skills "
+        f'unchecked; choose "Continue" there, or update it to {CLAUDE_WITH_ALL_EVENTS} or newer'
+    )
 
 
 def _find_oldest(agent: KnownAgent, version: AgentVersion) -> AgentVersion:

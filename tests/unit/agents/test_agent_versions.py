@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.checks import check_installed
 from claudebench.agents.unattended import list_version_problems, wrap_command
 from claudebench.agents.versions import find_version_problem
 from claudebench.known_agents import KNOWN_AGENTS
@@ -62,6 +63,15 @@ def test_a_recent_package_is_not_started(tmp_path: Path, package: str, version: 
 
     assert find_version_problem("codex", program) is None
     assert (tmp_path / "started").exists() == is_started
+
+
+def test_unknown_hook_events_are_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`doctor` warns of a supported Claude Code only if it skips some of the hooks."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    for version, is_reported in (("2.1.334", True), ("2.1.335", False)):
+        install(tmp_path / "claude", f"echo {version}")
+
+        assert any("unknown hook events" in check.message for check in check_installed(tmp_path)) == is_reported
 
 
 def test_the_version_of_a_launcher_is_ignored(tmp_path: Path) -> None:
