@@ -4,7 +4,7 @@ A program that has a file open for writing would continue to write to the replac
 SQLite would also mix the old database with the new one's log. The same holds for a shared memory mapping. A program
 that only reads a file, such as an editor or `tail -f`, does not count.
 
-psutil is not used for the search: on macOS it reports neither access modes nor mappings, and it omits deleted files.
+psutil is only the last resort: on macOS it reports neither access modes nor mappings, and it omits deleted files.
 """
 
 from __future__ import annotations
@@ -135,14 +135,26 @@ def _run_lsof() -> Iterator[FileHandle]:
         result = subprocess.run(  # noqa: S603 - a fixed command
             command, env={"LC_ALL": "C"}, capture_output=True, check=False, timeout=LSOF_WITHIN_S
         )
+        output = result.stdout
     except (OSError, subprocess.TimeoutExpired):
-        return
+        output = b""
+    if not output:  # a working lsof lists at least this process, whereas its exit code is 1 after any warning
+        yield from _list_all_descriptors()
     # Each line is a field's letter and its value. A file's last field is its name.
     fields: dict[bytes, bytes] = {}
-    for line in result.stdout.splitlines():
+    for line in output.splitlines():
         fields[line[:1]] = line[1:]
         if line.startswith(b"n"):
             if fields.get(b"a") in (b"w", b"u"):
                 path = _LSOF_ESCAPE.sub(lambda escape: bytes([int(escape[1], 16)]), fields[b"n"])
                 yield FileHandle(int(fields[b"p"]), int(fields.get(b"i", 0)), path.removesuffix(_DELETED))
             fields = {b"p": fields[b"p"]}
+
+
+def _list_all_descriptors() -> Iterator[FileHandle]:
+    """Yield the descriptors of readers too, because their access mode is unknown."""
+    for process in psutil.process_iter():
+        if process.pid != os.getpid():  # this process only reads the files that it copies
+            with suppress(psutil.Error, OSError):
+                for file in process.open_files():
+                    yield FileHandle(process.pid, inode=0, path=os.fsencode(file.path))

@@ -113,3 +113,17 @@ def test_a_file_is_opened_after_the_plan(
 
     assert "has it open" in step.detail
     assert (shop / "app.log").exists()
+
+
+@pytest.mark.parametrize("lsof", ["/usr/bin/false", "/missing/lsof"])
+def test_writers_block_without_lsof(
+    snapshots: LocalSnapshots, shop: Path, monkeypatch: pytest.MonkeyPatch, lsof: str
+) -> None:
+    """An open file stays if lsof fails or is missing."""
+    monkeypatch.setattr(open_files, "HAS_PROC", False)
+    monkeypatch.setattr(shutil, "which", lambda _: lsof)
+    with snapshots.calling(shop):
+        (shop / "app.log").write_text("started\n")
+
+    with running(shop, "log = open('app.log', 'a')") as why:
+        assert [step.detail for step in snapshots.undo("ada").steps] == [why]
