@@ -4,6 +4,7 @@
 - `changes`: each change of a path, with its old and new version. `undone_by` is the change that reverted it.
 - `calls` and `authors`: the tool calls and undos, and which of them may have made each change.
 - `confirmed_calls`: the calls that are known to have been running when their changes happened.
+- `unread_rows`: the changes outside of calls that have not been checked for overwrites yet.
 - `heads`: how git's HEAD moved during each call.
 - `contents`: compressed file contents, by their git blob id.
 
@@ -75,6 +76,7 @@ CREATE TABLE IF NOT EXISTS authors (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 CREATE TABLE IF NOT EXISTS confirmed_calls (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
+CREATE TABLE IF NOT EXISTS unread_rows (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
 CREATE TABLE IF NOT EXISTS heads (
     call INT REFERENCES calls ON DELETE CASCADE, checkout BLOB, start BLOB, record BLOB, PRIMARY KEY (call, checkout)
 );

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING
 from claudebench.undo.journal import ABSENT
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from claudebench.undo.journal import FileVersion, Journal
     from claudebench.undo.model import CallStart
 
@@ -53,7 +55,6 @@ class OutsideChanges:
         self._journal = journal
         self.workspaces: dict[bytes, str] = {}  # by root; scans of different roots take turns
         self._open_rows: dict[bytes, int] = {}  # by root, for its current scan
-        self._rows_with_loss: set[int] = set()  # among the open rows
         self._background: dict[bytes, BackgroundCommand] = {}  # by root
         self.unassessed: dict[int, tuple[bytes, BackgroundCommand]] = {}  # new rows that `BackgroundLosses` checks
 
@@ -63,7 +64,6 @@ class OutsideChanges:
             self.workspaces[root] = workspace
         # Close the rows of all roots: a scan also finds the changes in nested checkouts.
         self._open_rows.clear()
-        self._rows_with_loss.clear()
 
     def add_background(self, start: CallStart, roots: list[bytes]) -> None:
         """Note that a call has left a command running in these roots."""
@@ -92,21 +92,34 @@ class OutsideChanges:
         return self._open_rows[root]
 
     def list_if_notable(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
-        """Show a change's row in the list of calls, if the user is likely to look for it."""
+        """Show a change's row if it is the latest after a background command, and queue it for `list_overwrites`."""
         row = self.open_row(path)
-        is_output = _PROGRAM_OUTPUT.search(path, len(self._find_root(path)))
-        if row in self._rows_with_loss or is_output or old.is_directory or new.is_directory:
+        if _is_routine(path, self._find_root(path), old, new):
             return
+        if old != ABSENT:  # comparing the contents now would delay the tool call that waits for this scan
+            self._journal.run("INSERT OR IGNORE INTO unread_rows VALUES (?)", (row,))
         command = self.find_background(path)
-        if self._is_overwritten(old, new):
-            self._rows_with_loss.add(row)
-            self._journal.update_call(row, is_listed=True)
-            if command and command.routine_row == row:
-                command.routine_row = 0
-        elif command and command.routine_row != row:
+        if command and command.routine_row != row:
             self._journal.update_call(command.routine_row, is_listed=False)
             self._journal.update_call(row, is_listed=True)
             command.routine_row = row
+
+    def list_overwrites(self) -> Iterator[None]:
+        """Show the rows that have deleted or overwritten a file, newest first. Yields after each comparison."""
+        self._open_rows.clear()  # a row must not grow while it is read
+        for (row,) in self._journal.run("SELECT call FROM unread_rows ORDER BY call DESC").fetchall():
+            root = self._journal.read_value("SELECT roots FROM calls WHERE id = ?", row)
+            for change in self._journal.list_changes([row], with_undone=True):
+                if change.is_history or _is_routine(change.path, root, change.old, change.new):
+                    continue
+                if self._is_overwritten(change.old, change.new):
+                    self._journal.update_call(row, is_listed=True)
+                    command = self._background.get(root)
+                    if command and command.routine_row == row:
+                        command.routine_row = 0
+                    break
+                yield
+            self._journal.run("DELETE FROM unread_rows WHERE call = ?", (row,))
 
     def _find_root(self, path: bytes) -> bytes:
         """Return the innermost scanned root that contains a path."""
@@ -129,3 +142,7 @@ class OutsideChanges:
         old_lines = set((self._journal.read(old) or b"").splitlines())
         lost_lines = old_lines.difference(new_data.splitlines())
         return len(lost_lines) >= max(OVERWRITTEN_LINES_MIN, len(old_lines) * OVERWRITTEN_SHARE)
+
+
+def _is_routine(path: bytes, root: bytes, old: FileVersion, new: FileVersion) -> bool:
+    return old.is_directory or new.is_directory or bool(_PROGRAM_OUTPUT.search(path, len(root)))

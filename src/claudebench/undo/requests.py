@@ -294,11 +294,9 @@ class UndoRequests:
 
         With `only`, list all that changed these absolute paths, including the user's own saves.
         """
-        until_s = monotonic() + model.WAIT_S
-        for _ in self._scan_before_listing(workspace, target):
-            if monotonic() >= until_s:
-                break
-            yield
+        yield from _run_briefly(self._scan_before_listing(workspace, target))
+        if not target:
+            yield from _run_briefly(self._authors.outside.list_overwrites())
 
         is_eligible = "(is_listed OR 'c-' || id = :target)"
         if only:
@@ -538,3 +536,12 @@ class UndoRequests:
             return None
         # Unlike `splitlines`, this splits only at "\n", as git does.
         return re.findall(r"[^\n]*\n|[^\n]+", data.decode(errors="replace"))
+
+
+def _run_briefly(job: Iterator[None]) -> Iterator[None]:
+    """Run a job for at most `WAIT_S`."""
+    until_s = monotonic() + model.WAIT_S
+    for _ in job:
+        if monotonic() >= until_s:
+            return
+        yield
