@@ -6,13 +6,12 @@ therefore needs one of these kinds of evidence:
 - The call names the path, or runs a tool that is known to write it.
 - The path is in a new directory that the call names, or in a checkout that the call created.
 - The path is in a build folder that git ignores, where nobody works by hand.
-- The call runs git, and git already had the new content.
+- The call runs git, and the new content comes from a commit that was checked out (`git/written.py`).
 - The change only reformats the file, and the call runs a formatter or the session has just edited the file.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 from collections import Counter
@@ -20,6 +19,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from claudebench.machine.commits import CommittedFiles
+from claudebench.undo.git.written import GitWrites
 from claudebench.undo.journal import ABSENT, is_within
 
 if TYPE_CHECKING:
@@ -106,42 +106,38 @@ class CallEvidence:
         return new_tokens == old_tokens
 
     def _mark_written_by_git(self, root: bytes) -> Iterator[None]:
-        """Mark the changes in one checkout whose new content git had before the call."""
-        changes = [
-            change for change in self._changes if change.id not in self._certain and is_within(change.path, root)
-        ]
+        """Decide about the changes that git has written in one checkout."""
+        # The name in `git checkout BRANCH -- FILE` does not show whose lines the file gets.
+        restored = {
+            path
+            for path, (_, kind) in zip(self._call.discarded, self._call.start.discarded, strict=False)
+            if kind == "tracked"
+        }
+        undecided = (change for change in self._changes if change.id not in self._certain or change.path in restored)
+        changes = [change for change in undecided if is_within(change.path, root)]
         if not changes:
             return
         # Reading a damaged repository can crash this process. The next process must not end the call again.
         self._journal.update_call(self._call.id, running=None)
         self._journal.commit()
-        began_s = self._journal.read_value("SELECT began_s FROM calls WHERE id = ?", self._call.id)
         with suppress(Exception), CommittedFiles(os.fsdecode(root)) as commits:  # damage can raise any error
+            git = GitWrites(self._journal, self._call.id, root, commits)
             for change in changes:
-                if any(_was_in_git(commits, blob, began_s) for blob in self._list_blob_ids(change)):
-                    self._mark(change)
-                    if self._call.discards(change.path):  # this rules out the commands that merely ran at the same time
-                        self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
+                if change.path in restored or git.has_written(change):
+                    self._judge_written_by_git(change, git)
                 yield
 
-    def _list_blob_ids(self, change: SavedChange) -> Iterator[str]:
-        """Yield the ids that git may have for a change's new content. It can convert line endings on checkout."""
-        if not change.new.is_copied:
-            return
-        yield change.new.content.hex()
-        data = self._journal.read(change.new) or b""
-        if b"\r\n" in data:
-            data = data.replace(b"\r\n", b"\n")
-            yield hashlib.sha1(b"blob %d\0%b" % (len(data), data), usedforsecurity=False).hexdigest()
-
-
-def _was_in_git(commits: CommittedFiles, blob: str, before_s: float) -> bool:
-    """Return whether git had a blob before a Unix time. `make test && git add .` also adds what the user has saved."""
-    loose_file = os.path.join(commits.repository.object_store.path, blob[:2], blob[2:])
-    try:
-        return os.lstat(loose_file).st_mtime < before_s
-    except FileNotFoundError:
-        return blob.encode() in commits.repository
+    def _judge_written_by_git(self, change: SavedChange, git: GitWrites) -> None:
+        is_discarded = self._call.discards(change.path)
+        # Destroyed work comes back by default, whatever has replaced it: git still has the replacement.
+        has_destroyed = is_discarded and (change.new == ABSENT or git.replaces_uncommitted(change))
+        if has_destroyed or git.is_accounted_for(change):
+            self._mark(change)
+            if is_discarded:  # this rules out the commands that merely ran at the same time
+                self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
+        else:
+            self._certain.discard(change.id)
+            self._journal.run("UPDATE authors SET is_sure = 0 WHERE change = ?", (change.id,))
 
 
 def _list_parents(path: bytes) -> Iterator[bytes]:

@@ -31,7 +31,7 @@ EVIDENT = {
     "chmod -R go-r src && touch docs/latest/new.md": "",
     "python3 - <<'END'\np = 'src/app.py'\ns = open(p).read()\nopen(p, 'w').write(s + 'x')\nEND": "",
     "git checkout -q -- .": "",
-    "git stash -q && git stash apply -q 'stash@{1}'": "",
+    "git stash -q": "",
     "npm install left-pad": "echo 1 > package.json; echo 1 > package-lock.json",
     "cd src && cargo test": "echo 1 > Cargo.lock",
     "echo dist/ >> .gitignore; npm run build": "echo dist/ >> .gitignore; mkdir dist; echo 1 > dist/app.js",

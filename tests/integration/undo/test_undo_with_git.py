@@ -15,6 +15,8 @@ from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, Developer, undo, write_files
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.undo.model import UndoLimits
+
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
 
@@ -72,6 +74,23 @@ STORIES = (
     GitStory([EDIT, "touch x", "user: git stash", "undo", "user: git stash pop"], ""),
     GitStory([MINE, "git stash; git fetch; git switch -d origin/main", "git switch main; git stash pop"], "USER"),
 )
+SQUASH = "git merge --squash origin/main"
+FETCH = "user: git fetch"
+UNSURE = "may have written it"
+SHARED_STORIES = (
+    GitStory([FETCH, SQUASH, "echo AGENT >> app.py"], PULLED, UNSURE),
+    GitStory([FETCH, "user: git gc -q", f"{SQUASH} && {COMMIT}"], PULLED, UNSURE),
+    GitStory([FETCH, "git checkout origin/main -- app.py lib"], PULLED, UNSURE),
+    GitStory([FETCH, f"git restore --source origin/main app.py && {COMMIT}"], "COLLEAGUE", UNSURE),
+    GitStory([FETCH, "git cherry-pick -n origin/main"], PULLED, UNSURE),
+    GitStory([MINE, "user: git stash", "git stash pop"], "USER", UNSURE),
+    GitStory([FETCH, "user: git config core.logAllRefUpdates false; rm -r .git/logs", MERGE], PULLED, UNSURE),
+    # Discarded work still comes back without a question.
+    GitStory([FETCH, MINE, "git checkout origin/main -- app.py"], "USER"),
+    GitStory([MINE, "user: git add .", "git reset --hard"], "USER"),
+    GitStory([MINE, "user: git add .; add 5 MORE", "git restore ."], "MORE USER"),
+    GitStory([MINE, "echo AGENT >> app.py", "git stash", "git stash pop"], "USER"),
+)
 
 
 def run(directory: Path, command: str) -> None:
@@ -96,6 +115,30 @@ def read_words(shop: Path) -> str:
 @for_each_row("story", STORIES)
 def test_only_the_own_work_is_undone(story: GitStory) -> None:
     """The lines of others stay, the agent's go unless the preview gives a reason, and a second undo changes nothing."""
+    check_story(story, is_private=True)
+
+
+@for_each_row("story", SHARED_STORIES)
+def test_lines_that_come_without_a_move_of_head_stay(story: GitStory) -> None:
+    """A squash, a file from another branch and the user's stash are not the agent's work."""
+    check_story(story, is_private=False)
+
+
+def test_a_pulled_line_stays_without_room(tmp_path: Path) -> None:
+    """If the pulled commits cannot be compared because the snapshots are full, the file is skipped."""
+    shop = create_clone(tmp_path)
+    run(shop, "add 30 USER")
+    with closing(LocalSnapshots(tmp_path / "data")) as snapshots:
+        with snapshots.calling(shop):
+            run(shop, f"{EDIT} && {REBASE} --autostash")
+        snapshots.journal.limits = UndoLimits(days=7, bytes=1)
+        snapshots.undo("ada")
+
+    assert read_words(shop) == f"AGENT {PULLED} USER"
+
+
+def check_story(story: GitStory, *, is_private: bool) -> None:
+    """Play a story. In a private checkout, a change needs no evidence."""
     with tempfile.TemporaryDirectory() as folder, closing(LocalSnapshots(Path(folder).resolve() / "data")) as snapshots:
         shop = create_clone(Path(folder).resolve())
         for command in story.commands:
@@ -104,7 +147,7 @@ def test_only_the_own_work_is_undone(story: GitStory) -> None:
             elif command.startswith("user: "):
                 run(shop, command.removeprefix("user: "))
             else:
-                with snapshots.calling(shop):
+                with snapshots.calling(shop, command="" if is_private else command):
                     run(shop, command)
         plan = snapshots.undo("ada")
 

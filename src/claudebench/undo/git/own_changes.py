@@ -317,7 +317,10 @@ class FileReplay:
         if has_crlf and b"\r" not in data and b"\0" not in data:
             data = data.replace(b"\n", b"\r\n")
         modes = [version.mode for version in on_disk if _as_git_sees(version).mode == _as_git_sees(entry).mode]
-        return FileVersion(modes[0] if modes else entry.mode, self._journal.save(data))
+        version = FileVersion(modes[0] if modes else entry.mode, self._journal.save(data))
+        if not version.is_copied:  # two unsaved versions look equal, as if git had changed nothing
+            raise InseparableChange("git changed it, and the snapshots have no room to compare it with the commit")
+        return version
 
     def _has_unexplained_lines(self, changes: list[SavedChange], incoming: list[GitOperation]) -> bool:
         """Return whether a change of uncertain authorship has added or removed a line for good, and git has not.
