@@ -218,7 +218,8 @@ class ChangeAuthors:
         self._journal.add_change(path, old, new, authors, is_history=is_history)
 
         # `claudebench undo` does not list git's routine writes.
-        affects_whole_repository = is_dot_git or (is_deleted and HEAD.search(path))
+        is_worktree_cleanup = not calls and b"/.git/worktrees/" in path  # as after each task of `claudebench work`
+        affects_whole_repository = is_dot_git or (is_deleted and HEAD.search(path) and not is_worktree_cleanup)
         if affects_whole_repository or (calls and not is_history):
             for call_id in authors:
                 self._journal.update_call(call_id, is_listed=True)

@@ -90,6 +90,15 @@ def test_a_near_miss_is_no_evidence(snapshots: LocalSnapshots, shop: Path, comma
     assert [(step.action, step.path) for step in snapshots.preview("ada").steps] == [("unsure", name)]
 
 
+@pytest.mark.parametrize("command", ["pytest -k format", "git commit -m 'fix: typo'", "node tests/prefix"])
+def test_a_word_alone_makes_no_formatter(snapshots: LocalSnapshots, shop: Path, command: str) -> None:
+    """A line that the user deletes stays deleted if the running command only mentions formatting or a fix."""
+    with snapshots.calling(shop, command=f"{command}; make"):
+        run(shop, "sed -i 3d src/auth.py")
+
+    assert [(step.action, step.path) for step in snapshots.preview("ada").steps] == [("unsure", "src/auth.py")]
+
+
 def test_reformatting_belongs_to_the_edit(snapshots: LocalSnapshots, shop: Path) -> None:
     """An unknown command that reformats the agent's edit is undone with it, but not in the user's file."""
     with snapshots.calling(shop, command="echo > new.py"):

@@ -40,10 +40,10 @@ _MANIFEST_VERBS = frozenset({
 })  # fmt: skip
 _LOCK_ON_EVERY_RUN = frozenset({"cargo", "uv"})
 # Matches formatters, and the scripts and targets that usually run them, as in `npm run format` or `make fmt`.
-_FORMATTER = re.compile(
-    r"(\S+ ){0,3}\S*(format|fmt|prettier|black|isort|yapf|autopep8|goimports|pre-commit|fix)(\s|:|$)"
-)
-_FORMATTER_TEXT_MAX = 200  # characters
+_FORMATTER = re.compile(r"(fmt|\b(format|prettier|black|isort|yapf|autopep8|goimports|pre-commit|fix))(:|$)")
+_FORMATTER_WORDS_MAX = 4  # as in `uv run ruff format`
+# After one of these words, `format` or `fix` is mere text, as in `pytest -k format`.
+_ONLY_MENTIONS = frozenset({"git", "gh", "grep", "rg", "echo", "test", "pytest", "jest", "vitest"})
 
 
 class ExpectedWrite(NamedTuple):
@@ -55,7 +55,12 @@ class ExpectedWrite(NamedTuple):
 
 def is_formatter(command: ShellCommand) -> bool:
     """Return whether a command probably formats code."""
-    return "--fix" in command.words or bool(_FORMATTER.match(" ".join(command.words[:4])[:_FORMATTER_TEXT_MAX]))
+    for word in command.words[:_FORMATTER_WORDS_MAX]:
+        if word in _ONLY_MENTIONS:
+            return False
+        if not word.startswith("-") and _FORMATTER.search(word):
+            return True
+    return "--fix" in command.words
 
 
 def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
