@@ -27,6 +27,7 @@ REPLY_WITHIN_S = 3_600.0  # the server may have to scan or write a whole checkou
 ACTION_ORDER = ("restore", "remove", "history", "merge", "skip", "unsure", "lost")
 LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}  # by the first character of a diff line
 SUMMARY_MAX = 80  # characters
+FILE_NAME_MAX = 24  # characters; a longer name would widen the list
 CHANGES_GIT_INDEX = re.compile(r"\bgit (add|mv|rm|commit)\b")
 TARGET_HELP = "A call (c-41), an agent (claude-1) or a task (t-17)."
 
@@ -174,7 +175,7 @@ def _describe_changes(call: SavedCall) -> str:
     parts: list[str] = []
     for kind, count in counts.items():
         if count:
-            amount = f"{count:,}" if parts else count_noun(count, "file")
+            amount = f"{count:,}" if parts else _name_files(call, count)
             parts.append(f"{amount} {kind}")
     if call.history:
         parts.append(f"lost {call.history[:30]}")
@@ -183,6 +184,15 @@ def _describe_changes(call: SavedCall) -> str:
     if call.undone:
         parts.append("undone" if call.undone == sum(counts.values()) else "partly undone")
     return ", ".join(parts)
+
+
+def _name_files(call: SavedCall, count: int) -> str:
+    """Name a call's only file if its command does not. That is often a database or a log of another program."""
+    if len(call.paths) == 1:
+        name = Path(call.paths[0]).name
+        if name not in call.summary and len(name) <= FILE_NAME_MAX:
+            return name
+    return count_noun(count, "file")
 
 
 def _find_calls(client: TerminalClient, target: str) -> list[SavedCall]:

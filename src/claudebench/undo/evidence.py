@@ -7,6 +7,7 @@ therefore needs one of these kinds of evidence:
 - The path is in a new directory that the call names, or in a checkout that the call created.
 - The path is in a build folder that git ignores, where nobody works by hand.
 - The call runs git, and the new content comes from a commit that was checked out (`git/written.py`).
+- The change only replaces a text, and the command spells out that replacement, as `xargs sed -i s/old/new/` does.
 - The change only reformats the file, and the call runs a formatter or the session has just edited the file.
 """
 
@@ -33,6 +34,8 @@ FORMATTED_BYTES_MAX = 500_000  # a larger file is not compared word by word
 _BUILD_FOLDER = re.compile(rb"/(dist|_?build|target|coverage|htmlcov|[^/]*\.egg-info)\Z")
 # Words and operators. Formatters add and remove the other characters.
 _TOKEN = re.compile(rb"""\w+|[^\s\w'",;()\\]""")
+# `s/old/new/` with plain texts, any usual delimiter, and optional word boundaries.
+_SUBSTITUTION = re.compile(r"\bs([/|#])(?:\\[b<])?(?P<old>[\w .-]+)(?:\\[b>])?\1(?P<new>[\w .-]+)\1")
 
 
 class CallEvidence:
@@ -44,6 +47,8 @@ class CallEvidence:
         self._call = call
         self._changes = changes
         self._certain: set[int] = set()
+        matches = _SUBSTITUTION.finditer(call.start.summary)
+        self._substitutions = [(match["old"].encode(), match["new"].encode()) for match in matches]
 
     def mark_certain(self) -> Iterator[None]:
         """Mark the changes that are certainly the call's. Yields often, so that other requests can run."""
@@ -52,8 +57,11 @@ class CallEvidence:
             is_named = self._call.expects(change.path, change.old, change.new)
             is_in_own_directory = not own_directories.isdisjoint(_list_parents(change.path))
             is_evident_by_path = change.is_history or is_named or is_in_own_directory or self._is_build_output(change)
-            if is_evident_by_path or self._only_reformats(change):
+            if is_evident_by_path:
                 self._mark(change)
+            elif self._only_reformats(change) or self._only_substitutes(change):
+                self._mark(change)
+                self._rule_out_others(change)
             yield
         if self._call.start.runs_git:
             for root in self._call.trees:
@@ -75,6 +83,10 @@ class CallEvidence:
         self._certain.add(change.id)
         self._journal.run("UPDATE authors SET is_sure = 1 WHERE call = ? AND change = ?", (self._call.id, change.id))
 
+    def _rule_out_others(self, change: SavedChange) -> None:
+        """Take a change away from the commands that merely ran at the same time."""
+        self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
+
     def _find_own_directories(self) -> set[bytes]:
         """Return the new directories that the call names, and the checkouts that it has created."""
         created = {change.path: change for change in self._changes if change.old == ABSENT}
@@ -89,18 +101,36 @@ class CallEvidence:
     def _is_build_output(self, change: SavedChange) -> bool:
         return bool(_BUILD_FOLDER.search(self._ignores.rules_for(change.path).ignored_folder))
 
-    def _only_reformats(self, change: SavedChange) -> bool:
+    def _read_edit(self, change: SavedChange) -> tuple[bytes, bytes] | None:
+        """Return the texts before and after a change, if it has only edited a file that is small enough to compare."""
         if not (change.old.is_copied and change.new.is_copied) or change.old.mode != change.new.mode:
+            return None
+        old_text = self._journal.read(change.old)
+        new_text = self._journal.read(change.new)
+        if not old_text or not new_text or max(len(old_text), len(new_text)) > FORMATTED_BYTES_MAX:
+            return None
+        return old_text, new_text
+
+    def _only_substitutes(self, change: SavedChange) -> bool:
+        if not self._substitutions or not (texts := self._read_edit(change)):
+            return False
+        old_text, new_text = texts
+        # Mask both sides in both versions, because the command may have replaced only some occurrences.
+        for sides in self._substitutions:
+            for side in sorted(sides, key=len, reverse=True):  # one can contain the other
+                old_text = old_text.replace(side, b"\0")
+                new_text = new_text.replace(side, b"\0")
+        return old_text == new_text
+
+    def _only_reformats(self, change: SavedChange) -> bool:
+        if ABSENT in (change.old, change.new):
             return False
         runs_formatter = self._call.start.runs_formatter
         if not runs_formatter and not self._call.follows_own_edit(self._journal, change):
             return False
-        old_text = self._journal.read(change.old)
-        new_text = self._journal.read(change.new)
-        if not old_text or not new_text or max(len(old_text), len(new_text)) > FORMATTED_BYTES_MAX:
+        if not (texts := self._read_edit(change)):
             return False
-        old_tokens = _TOKEN.findall(old_text)
-        new_tokens = _TOKEN.findall(new_text)
+        old_tokens, new_tokens = map(_TOKEN.findall, texts)
         if runs_formatter:  # it may also sort imports and remove unused ones, but it writes nothing new
             return Counter(new_tokens) <= Counter(old_tokens)
         return new_tokens == old_tokens

@@ -255,12 +255,14 @@ class Journal:
             changes.append(SavedChange(change_id, call, path, old, new, is_history, is_unclear))
         return changes
 
-    def find_last_author(self, path: bytes, ignored_calls: Iterable[int] = ()) -> str:
-        """Return the agent that last changed a path, or '' if it was the user or is unknown."""
+    def find_last_author(self, path: bytes, ignored_calls: Iterable[int] = ()) -> tuple[str, bool]:
+        """Return the agent during whose call a path last changed, or '', and whether it certainly made the change."""
         ignored_ids = ", ".join(map(str, ignored_calls))
-        query = f"""SELECT agent FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
+        query = f"""SELECT agent, is_sure FROM changes
+            JOIN authors ON change = changes.id JOIN calls ON call = calls.id
             WHERE path = ? AND call NOT IN ({ignored_ids}) ORDER BY change DESC LIMIT 1"""
-        return self.read_value(query, path) or ""
+        agent, is_sure = self.run(query, (path,)).fetchone() or ("", False)
+        return agent, bool(is_sure)
 
     # -- limits
 

@@ -329,8 +329,9 @@ class UndoPlanner:
             # A result other than the old version means that a later change was merged into it.
             if target != change.old:
                 step.action = "merge"
-                if author := self._journal.find_last_author(step.path, ignored_calls=self._calls):
-                    step.detail = f"keeps the later change by {author}"
+                author, is_sure = self._journal.find_last_author(step.path, ignored_calls=self._calls)
+                if author:
+                    step.detail = f"keeps the later change by {_name_author(author, is_sure=is_sure)}"
                     self.agents.add(author)
                 else:
                     step.detail = "keeps your later change"
@@ -423,7 +424,8 @@ class UndoPlanner:
 
     def _describe_conflict(self, step: FileStep) -> str:
         """Explain to the user which later change prevents a step."""
-        author = self._journal.find_last_author(step.path, ignored_calls=self._calls) or "you"
+        agent, is_sure = self._journal.find_last_author(step.path, ignored_calls=self._calls)
+        author = _name_author(agent, is_sure=is_sure)
         after_calls = step.changes[0].new
         before_calls = step.changes[-1].old
         if after_calls.content == FORGOTTEN:
@@ -436,6 +438,8 @@ class UndoPlanner:
             data = self._journal.read(step.current)
             if data and b"\0" not in data:  # a text file
                 return f"{author} changed the same lines"
+            if data and not (agent and is_sure):  # nobody edits a database by hand
+                return "a program changed it later"
         return f"{author} changed it later"
 
     def _keep_databases_whole(self, writes: list[FileStep]) -> None:
@@ -579,6 +583,12 @@ def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> t
 def is_real_directory(path: bytes) -> bool:
     """Return whether a path is a directory, and no part of it is a symbolic link."""
     return os.path.isdir(path) and os.path.realpath(path) == path
+
+
+def _name_author(agent: str, *, is_sure: bool) -> str:
+    if not agent:
+        return "you"
+    return agent if is_sure else f"you or {agent}"
 
 
 def _display_name(path: bytes) -> str:

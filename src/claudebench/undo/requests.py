@@ -44,9 +44,11 @@ _NO_NEWLINE = "\n\\ No newline at end of file\n"
 # A target is a call in any workspace, or a task or an agent with its subagents. '' matches every target or workspace.
 _MATCHES_TARGET = """('c-' || id = :target OR :workspace IN (workspace, '')
     AND (:target IN ('', task, agent) OR agent BETWEEN :target || '.' AND :target || '.~'))"""
-# The numbers of created, changed, deleted and undone files.
-_SELECT_COUNTS = """SELECT count(*) FILTER (WHERE old_mode = 0), count(*) FILTER (WHERE old_mode AND new_mode),
-    count(*) FILTER (WHERE new_mode = 0), count(undone_by)"""
+# The numbers of created, changed, deleted and undone files. A file counts once for each kind of change, also as undone.
+_SELECT_COUNTS = """SELECT count(DISTINCT path) FILTER (WHERE old_mode = 0),
+    count(DISTINCT path) FILTER (WHERE old_mode AND new_mode),
+    count(DISTINCT path) FILTER (WHERE new_mode = 0),
+    count(DISTINCT path || (old_mode = 0) || (new_mode = 0)) FILTER (WHERE undone_by)"""
 # A call's changes outside `.git`. The mode bit 32768 is set for files and symbolic links, but not for directories.
 _FROM_CHANGED_FILES = """FROM authors JOIN changes ON change = id
     WHERE call = ? AND NOT is_history AND (old_mode | new_mode) & 32768"""
@@ -244,7 +246,7 @@ class UndoRequests:
         self._journal.update_call(call.id, history=lost_history[:200], is_listed=is_listed)
         if not is_listed:
             return None
-        file_count = self._journal.read_value(f"SELECT count(*) {_FROM_CHANGED_FILES}", call.id)
+        file_count = self._journal.read_value(f"SELECT count(DISTINCT path) {_FROM_CHANGED_FILES}", call.id)
         return model.EndedCall(f"c-{call.id}", file_count, describe_loss(self._journal, call, changes))
 
     def is_own_work(self, start: model.CallStart, committed: dict[str, str]) -> bool:

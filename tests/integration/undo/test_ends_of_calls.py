@@ -51,6 +51,19 @@ async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: 
     assert describe_steps(await undo(operator, gemini.name)) == {"one": "remove", "two": "remove"}
 
 
+async def test_a_patch_in_the_shell_is_one_call(agents: RawClient, operator: RawClient, shop: Path) -> None:
+    """Codex announces the command and then the patch, and ends only the patch. Later saves belong to neither."""
+    codex = await Developer(agents, shop, "codex").join()
+    patch = "*** Begin Patch\n*** Add File: new.py\n+x\n*** End Patch"
+    command = f"apply_patch <<'END'\n{patch}\nEND"
+    await codex.hook("PreToolUse", tool_name="Bash", tool_input={"command": command}, tool_use_id="u1")
+    async with codex.calling("apply_patch", {"command": patch}):
+        await run_shell(shop, "echo x > new.py")
+    await run_shell(shop, "rm run.sh")
+
+    assert describe_steps(await undo(operator, codex.name)) == {"new.py": "remove"}
+
+
 async def test_changes_during_a_dialog_stay(ada: Developer, operator: RawClient, shop: Path) -> None:
     """A call has only what was changed after the answer, which includes old files in a directory that it has moved."""
     call: dict[str, Any] = {"tool_name": "Bash", "tool_input": {"command": "mv docs old; ./tidy"}}

@@ -35,6 +35,9 @@ EVIDENT = {
     "npm install left-pad": "echo 1 > package.json; echo 1 > package-lock.json",
     "cd src && cargo test": "echo 1 > Cargo.lock",
     "echo dist/ >> .gitignore; npm run build": "echo dist/ >> .gitignore; mkdir dist; echo 1 > dist/app.js",
+    "grep -rl line src | xargs sed -i 's/line/lines/g'": "",
+    r"ls src/*.py | xargs perl -pi -e 's|\bline\b|a.row|'": "",
+    "uv run manage.py makemigrations": "mkdir src/migrations; echo 1 > src/migrations/0002_color.py",
     "npm run format": "sort -o src/auth.py src/auth.py",
 }
 
@@ -76,6 +79,8 @@ def test_evident_changes_go_and_saves_stay(snapshots: LocalSnapshots, shop: Path
         ("mkdir -p src && cp run.sh src", "src/new.py"),
         ("sed -i 1d src/*.py", "src/new.py"),
         ("sed -i 1d *.py", "src/auth.py"),
+        ("cat list | xargs sed -i s/line/mine/", "src/auth.py"),
+        ("./manage.py makemigrations", "src/0002_mine.py"),
         ("make && git add .", "src/auth.py"),
         ("cp -r ../template/. . && make", "src/auth.py"),
         ("rsync -a ../template/ . && make", "src/auth.py"),
@@ -107,6 +112,26 @@ def test_reformatting_belongs_to_the_edit(snapshots: LocalSnapshots, shop: Path)
         write_files(shop, {"new.py": 'f("a");\n', "run.sh": "  echo\n"})
 
     assert {step.path: step.action for step in snapshots.undo("ada").steps} == {"new.py": "remove", "run.sh": "unsure"}
+
+
+def test_formatting_beside_another_command_is_certain(snapshots: LocalSnapshots, shop: Path) -> None:
+    """Another agent's long build does not keep a formatted edit from being undone."""
+    with snapshots.calling(shop, command="echo > new.py"):
+        write_files(shop, {"new.py": "f( 'a' )\n"})
+    with snapshots.calling(shop, "bob", "make"), snapshots.calling(shop, command="make format"):
+        write_files(shop, {"new.py": 'f("a")\n'})
+
+    assert {step.path: step.action for step in snapshots.undo("ada").steps} == {"new.py": "remove"}
+
+
+def test_a_save_is_not_blamed_on_a_bystander(snapshots: LocalSnapshots, shop: Path) -> None:
+    """The preview does not state that an agent made a later change if its command merely ran at the time."""
+    with snapshots.calling(shop, command="echo a > run.sh"):
+        run(shop, "echo a > run.sh")
+    with snapshots.calling(shop, "bob", "make"):
+        run(shop, "echo mine > run.sh")
+
+    assert [step.detail for step in snapshots.preview("ada").steps] == ["you or bob changed the same lines"]
 
 
 def test_a_stash_beside_another_command_is_certain(snapshots: LocalSnapshots, shop: Path) -> None:

@@ -56,6 +56,17 @@ async def test_nothing_changes_without_yes(ada: Developer, shop: Path, undo: Und
     assert read_tree(shop) == after
 
 
+async def test_the_list_names_a_busy_database(ada: Developer, shop: Path, undo: Undo) -> None:
+    """A file that keeps changing during a call counts once, and the row names it because the command does not."""
+    write_files(shop, {"data/dev.db": "0"})
+    async with ada.calling("Bash", {"command": "pytest"}):
+        write_files(shop, {"data/dev.db": "11"})
+        await undo(shop)
+        write_files(shop, {"data/dev.db": "222"})
+
+    assert "\tdev.db changed\tpytest" in (await undo(shop)).out
+
+
 async def test_a_terminal_offers_the_unsure_files(ada: Developer, shared: Server, shop: Path) -> None:
     """The default answer to the second question keeps a script's changes, and one `y` reverts them all."""
     before = read_tree(shop)

@@ -32,6 +32,7 @@ MIN_SEARCH_S = 0.5  # time to search for uncommitted work, even if the snapshot 
 ELSEWHERE = CallSnapshot(MissCause.REMOTE.reason)
 IN_SANDBOX = CallSnapshot(MissCause.SANDBOX.reason)
 BACKGROUND_FLAGS = ("run_in_background", "is_background", "background", "detach")  # as the agents name this parameter
+PATCH_TOOL = "apply_patch"
 SERIAL_AGENTS = ("claude-code",)  # one call that changes files at a time, so a new one shows that the last has ended
 
 
@@ -112,10 +113,19 @@ class CallSaving:
         """Take the snapshot. From then on, changes of the checkout count as the call's changes."""
         if self.request.agent in SERIAL_AGENTS:  # end earlier calls: a refused one sends no end event
             self.snapshots.end(self.start.workspace, self.start.agent)
+        if self.request.tool == PATCH_TOOL:
+            self._cancel_patch_command()
         if self.is_local:
             self.snapshot = await self.snapshots.begin(name_call(self.request), self.start)
         else:
             self.snapshots.gaps.note_miss(self.start, MissCause.SANDBOX if self.worktree else MissCause.REMOTE)
+
+    def _cancel_patch_command(self) -> None:
+        """End the shell command that this patch replaces. Codex announces both, but runs and ends only the patch."""
+        for call in self.snapshots.list_open(self.start.workspace, self.start.agent):
+            is_patch_command = call.start.directories and PATCH_TOOL in call.start.summary
+            if is_patch_command and set(call.start.files) == set(self.start.files):
+                self.snapshots.end(self.start.workspace, self.start.agent, call.key, has_run=False)
 
     async def reconsider(self, decision: Decision) -> Decision:
         """Adjust a decision to the result of the snapshot.

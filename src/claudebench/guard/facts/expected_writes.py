@@ -7,6 +7,7 @@ an undo reverts these paths without a further question. It does not read the dis
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 from posixpath import basename, join
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -33,6 +34,12 @@ _PACKAGE_FILES = {
     "go": ("go.sum", "go.mod"),
     "bundle": ("Gemfile.lock", "Gemfile"),
     "composer": ("composer.lock", "composer.json"),
+}
+# A tool and its verb -> the migrations that it generates. One that outlives the undo of its model breaks the project.
+_MIGRATION_FILES = {
+    ("manage.py", "makemigrations"): "**/migrations/[0-9]*.py",
+    ("alembic", "revision"): "**/versions/*.py",
+    ("prisma", "migrate"): "**/migrations/*/migration.sql",
 }
 _SYNC_VERBS = frozenset({"install", "i", "sync", "lock", "dedupe", "audit"})
 _MANIFEST_VERBS = frozenset({
@@ -68,6 +75,9 @@ def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
     for redirect in command.redirects:
         if redirect.writes and not redirect.target.startswith("/dev/"):
             yield ExpectedWrite(redirect.target)
+    for tool, verb in pairwise(command.words[:5]):  # it may follow a launcher such as `uv run python`
+        if migrations := _MIGRATION_FILES.get((basename(tool), verb)):
+            yield ExpectedWrite(migrations)
     program = command.program
     if program in _PACKAGE_FILES:
         yield from _written_by_package_manager(command)
