@@ -258,7 +258,8 @@ def _print_preview(plan: UndoPlan, target: str) -> None:
         output.print_text(f"In {format_cell(str(checkout))}:")
     positions = {action: position for position, action in enumerate(ACTION_ORDER)}
     _print_steps(sorted(plan.steps, key=lambda step: positions.get(step.action, len(positions))))
-    skipped_steps = [step for step in plan.steps if step.action == "skip"]
+    # The row for the whole checkout only counts what git has changed.
+    skipped_steps = [step for step in plan.steps if step.action == "skip" and step.path != "."]
     if skipped_steps:
         path = str(checkout / skipped_steps[0].path).removeprefix(f"{working_dir}/")
         output.print_note(f"To see what is skipped: claudebench undo show {target} {shlex.quote(format_cell(path))}")

@@ -62,6 +62,7 @@ class CallEvidence:
             elif self._only_reformats(change) or self._only_substitutes(change):
                 self._mark(change)
                 self._rule_out_others(change)
+                self._record_if_formatting(change)
             yield
         if self._call.start.runs_git:
             for root in self._call.trees:
@@ -86,6 +87,13 @@ class CallEvidence:
     def _rule_out_others(self, change: SavedChange) -> None:
         """Take a change away from the commands that merely ran at the same time."""
         self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
+
+    def _record_if_formatting(self, change: SavedChange) -> None:
+        """Note a formatter's change that keeps every word. It can be repeated, so it need not block any undo."""
+        if self._call.start.runs_formatter and (texts := self._read_edit(change)):
+            old_tokens, new_tokens = map(_TOKEN.findall, texts)
+            if old_tokens == new_tokens:
+                self._journal.run("REPLACE INTO reformats VALUES (?)", (change.id,))
 
     def _find_own_directories(self) -> set[bytes]:
         """Return the new directories that the call names, and the checkouts that it has created."""
@@ -163,8 +171,8 @@ class CallEvidence:
         has_destroyed = is_discarded and (change.new == ABSENT or git.replaces_uncommitted(change))
         if has_destroyed or git.is_accounted_for(change):
             self._mark(change)
-            if is_discarded:  # this rules out the commands that merely ran at the same time
-                self._journal.run("DELETE FROM authors WHERE change = ? AND NOT is_sure", (change.id,))
+            if is_discarded:
+                self._rule_out_others(change)
         else:
             self._certain.discard(change.id)
             self._journal.run("UPDATE authors SET is_sure = 0 WHERE change = ?", (change.id,))

@@ -77,6 +77,7 @@ CREATE TABLE IF NOT EXISTS authors (
 CREATE INDEX IF NOT EXISTS authors_of_change ON authors (change);
 CREATE TABLE IF NOT EXISTS confirmed_calls (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
 CREATE TABLE IF NOT EXISTS unread_rows (call INTEGER PRIMARY KEY REFERENCES calls ON DELETE CASCADE);
+CREATE TABLE IF NOT EXISTS reformats (change INTEGER PRIMARY KEY REFERENCES changes ON DELETE CASCADE);
 CREATE TABLE IF NOT EXISTS heads (
     call INT REFERENCES calls ON DELETE CASCADE, checkout BLOB, start BLOB, record BLOB, PRIMARY KEY (call, checkout)
 );
@@ -253,6 +254,18 @@ class Journal:
             old = FileVersion(old_mode, old_content)
             new = FileVersion(new_mode, new_content)
             changes.append(SavedChange(change_id, call, path, old, new, is_history, is_unclear))
+        return changes
+
+    def list_reformats(self, path: bytes, after_id: int) -> list[SavedChange]:
+        """Return a path's later changes that a formatter has made, and that are not undone."""
+        query = """SELECT id, max(call), old_mode, old_content, new_mode, new_content
+            FROM reformats JOIN authors USING (change) JOIN changes ON change = id
+            WHERE path = ? AND id > ? AND undone_by IS NULL GROUP BY id"""
+        changes = []
+        for change_id, call, old_mode, old_content, new_mode, new_content in self.run(query, (path, after_id)):
+            old = FileVersion(old_mode, old_content)
+            new = FileVersion(new_mode, new_content)
+            changes.append(SavedChange(change_id, call, path, old, new, is_history=False, is_unclear=False))
         return changes
 
     def find_last_author(self, path: bytes, ignored_calls: Iterable[int] = ()) -> tuple[str, bool]:

@@ -289,6 +289,8 @@ class UndoPlanner:
         current = self._find_current_version(path)
         step = FileStep("restore", path, current, target=current, changes=changes)
         self._compute_target(step)
+        if step.action == "skip":
+            step = self._retry_without_formatting(step)
         if not step.writes:
             return step
         if step.target == current:
@@ -309,6 +311,22 @@ class UndoPlanner:
             step.skip("its present content is not saved, so it would be lost")
         elif holder:
             self.agents.add(holder)
+        return step
+
+    def _retry_without_formatting(self, skipped: FileStep) -> FileStep:
+        """Return a step that also reverts the later runs of formatters, if that resolves the conflict."""
+        later = self._journal.list_reformats(skipped.path, after_id=skipped.changes[-1].id)
+        reformats = [change for change in later if change.call not in self._calls]
+        if not reformats:
+            return skipped
+        changes = sorted([*skipped.changes, *reformats], key=lambda change: change.id, reverse=True)
+        step = FileStep("restore", skipped.path, skipped.current, target=skipped.current, changes=changes)
+        self._compute_target(step)
+        if not step.writes:
+            return skipped
+        agents = {self._journal.read_value("SELECT agent FROM calls WHERE id = ?", change.call) for change in reformats}
+        self.agents |= agents
+        step.detail = f"also reverts the formatting by {' and '.join(sorted(agents))}"
         return step
 
     def _compute_target(self, step: FileStep) -> None:

@@ -124,6 +124,25 @@ def test_formatting_beside_another_command_is_certain(snapshots: LocalSnapshots,
     assert {step.path: step.action for step in snapshots.undo("ada").steps} == {"new.py": "remove"}
 
 
+def test_formatting_by_another_agent_is_no_obstacle(snapshots: LocalSnapshots, shop: Path) -> None:
+    """An undo takes another agent's formatting of its lines with it, but neither an edit nor removed words."""
+    edits = "echo 'f( a )' | tee formatted edited shortened"
+    with snapshots.calling(shop, command=edits):
+        run(shop, edits)
+    with snapshots.calling(shop, "bob", "echo > edited; ./shorten; make format"):
+        write_files(shop, {"formatted": "f(a)\n", "edited": "f(a,)\n", "shortened": "f()\n"})
+
+    plan = snapshots.undo("ada")
+
+    assert {step.path: step.action for step in plan.steps} == {
+        "formatted": "remove",
+        "edited": "skip",
+        "shortened": "skip",
+    }
+    assert plan.agents == ["ada", "bob"]
+    assert {step.path for step in snapshots.preview("bob").steps} == {"edited", "shortened"}
+
+
 def test_a_save_is_not_blamed_on_a_bystander(snapshots: LocalSnapshots, shop: Path) -> None:
     """The preview does not state that an agent made a later change if its command merely ran at the time."""
     with snapshots.calling(shop, command="echo a > run.sh"):
