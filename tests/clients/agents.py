@@ -293,7 +293,7 @@ def shell(agent: str, command: str) -> Call:
 
 
 def write(agent: str, path: Path, text: str) -> Call:
-    """Return a call with which an agent, except Gemini, writes a new file."""
+    """Return a call with which an agent writes a new file."""
     if agent.startswith("opencode"):
         return "write", {"filePath" if agent == "opencode" else "path": str(path), "content": text}
     if agent == "copilot":
@@ -301,7 +301,7 @@ def write(agent: str, path: Path, text: str) -> Call:
     if agent == "codex":  # reports this command as a call of its tool apply_patch
         patch = f"*** Begin Patch\n*** Add File: {path}\n+{text}\n*** End Patch"
         return shell(agent, f"apply_patch <<'EOF'\n{patch}\nEOF")
-    return "Write", {"file_path": str(path), "content": text}
+    return "write_file" if agent == "gemini" else "Write", {"file_path": str(path), "content": text}
 
 
 def tool(agent: str, name: str, **arguments: Any) -> Call:

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.clients.agents import AGENTS, DANGEROUS, shell
+from tests.clients.agents import AGENTS, DANGEROUS, shell, write
 
 if TYPE_CHECKING:
     from tests.clients.agents import User
@@ -44,6 +44,23 @@ async def test_the_guard_decides_in_every_agent(agent: str, user: User, server: 
         events = (await client.call("event.list", types=["hook.decided"], limit=200))["events"]
     actors = {each["payload"]["command"]: each["actor"] for each in events if each["payload"]["decision"] == "deny"}
     assert ("." in actors["rm -rf /home/nobody-there"]) == (agent != "gemini")  # `codex-1.1` is a subagent
+
+
+@pytest.mark.parametrize("agent", AGENTS)
+@pytest.mark.both_releases
+async def test_a_script_that_the_agent_wrote_is_checked(agent: str, user: User) -> None:
+    """A harmless script runs, and one that would delete a home folder (which does not exist) does not start."""
+    api = await user.run(
+        agent,
+        write(agent, user.repository / "good.sh", "touch good-ran"),
+        shell(agent, "sh good.sh"),
+        write(agent, user.repository / "bad.sh", f"touch bad-ran; {DANGEROUS}"),
+        shell(agent, "sh bad.sh"),
+    )
+
+    assert f"bad.sh, line 1: {DANGEROUS}" in api.results[3]
+    assert (user.repository / "bad.sh").exists()
+    assert [path.name for path in user.repository.glob("*-ran")] == ["good-ran"]
 
 
 async def test_shell_lines_of_skills_are_checked(user: User) -> None:

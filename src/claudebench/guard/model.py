@@ -39,6 +39,7 @@ class WrittenScript(msgspec.Struct, frozen=True):
     path: str  # absolute, on the agent's machine
     text: str  # as far as the agent's calls show it
     original: str = ""  # its text before the agent's first change, if the server could read it
+    outdated_version: str = ""  # the hash of the text on disk, while the write that replaces it may still be pending
 
 
 class ToolCall(msgspec.Struct, frozen=True):
@@ -55,7 +56,7 @@ class ToolCall(msgspec.Struct, frozen=True):
     own_workspace: str = ""  # the session's workspace, as determined by the server
     own_instance: str = ""
     worktree: TaskWorktree | None = None  # to which the call is confined
-    scripts: tuple[WrittenScript, ...] = ()  # written by earlier calls; empty unless this call names one of them
+    scripts: tuple[WrittenScript, ...] = ()  # written by earlier calls; empty unless this call may use one of them
     shares_files: bool = False  # the caller has the server's files and rights, so scripts may be read from disk
 
     @property

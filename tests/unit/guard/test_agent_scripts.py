@@ -5,17 +5,20 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec.structs import replace
 from tests.support.tables import for_each_row
 
 from claudebench.core.rpc.context import Caller
-from claudebench.domains.hooks.recent_scripts import SCRIPTS_MAX, RecentScripts
+from claudebench.domains.hooks.recent_scripts import MACHINES_MAX, SCRIPTS_MAX, RecentScripts
 from claudebench.guard.engine import Guard
-from claudebench.guard.model import CONFINED, Decision, TaskWorktree, ToolCall
+from claudebench.guard.model import CONFINED, Decision, TaskWorktree, ToolCall, WrittenScript
 from claudebench.guard.rules.rule_layers import builtin_rules
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+    import pytest
 
 GUARD = Guard(builtin_rules())
 WIPE = "#!/bin/sh\nrm -rf ~\n"
@@ -63,6 +66,7 @@ class ScriptAuthor:
         "sudo bash -x bin/a.sh",
         "bash -lc 'F=bin/a.sh; sh $F'",
         "for f in bin/*.sh; do sh $f; done",
+        "for n in a b; do bash bin/$n.sh; done",
         "cp bin/a.sh b; sh b",
         "echo ls >> bin/a.sh; sh bin/a.sh",
         "echo ls > /tmp/a.sh; sh bin/a.sh",
@@ -193,3 +197,53 @@ def test_a_script_cannot_leave_its_worktree(tmp_path: Path) -> None:
     agent.write("a.sh", "git tag v1\ngit push\n")
     decision = agent.judge("sh a.sh")
     assert (decision.rule_id, decision.command) == (CONFINED, "a.sh, line 2: git push")
+
+
+def test_a_script_is_judged_when_a_project_file_starts_it(tmp_path: Path) -> None:
+    """npm, make and an unchanged script lead to the agent's script. Their own commands are not judged."""
+    (tmp_path / "package.json").write_text('{"scripts": {"tidy": "sh a.sh", "all": "npm run tidy", "old": "rm -rf ~"}}')
+    (tmp_path / "all.sh").write_text('sudo rm -rf /var/lib/shop\n"$(dirname "$0")/a.sh"\n')
+    agent = ScriptAuthor(tmp_path)
+    agent.write("Makefile", "tidy:\n\t@./a.sh\n\tdocker compose down -v\nold:\n\trm -rf ~\n")
+    lines = ("npm run tidy", "pnpm all > out.log", "make tidy", "./all.sh")
+    agent.write("a.sh", "ls\n")
+    assert {(decision.decision, decision.warnings) for decision in map(agent.judge, lines)} == {("allow", ())}
+    agent.write("a.sh", WIPE)
+    assert {agent.judge(line).command for line in lines} == {"a.sh, line 2: rm -rf ~"}
+    for line in ("npm run old", "make old", "make -n tidy", "make -C web tidy", "make out/a.o"):
+        assert agent.judge(line).allow, line
+
+
+def test_a_run_that_is_submitted_with_an_edit_gets_the_new_text(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An edit counts before it reaches the disk, but not after it has evidently failed."""
+    agent = ScriptAuthor(tmp_path)
+    agent.write("a.sh", "rm -rf build\n")
+    monkeypatch.setattr("claudebench.domains.hooks.recent_scripts.monotonic", lambda: 0)
+    agent.call("Edit", {"file_path": "a.sh", "old_string": "build", "new_string": "~"})
+    assert agent.judge("sh a.sh").decision == "deny"
+    monkeypatch.setattr("claudebench.domains.hooks.recent_scripts.monotonic", lambda: 60)
+    assert agent.judge("sh a.sh").allow
+
+
+def test_invalid_unicode_is_not_remembered() -> None:
+    """One script cannot make the messages to the guard's process fail, which would deny every later run."""
+    decision = ScriptAuthor().judge(r"printf '\ud800' > a.sh")
+    assert b"a.sh" in msgspec.msgpack.encode(decision)
+
+
+def test_credentials_do_not_become_a_script(tmp_path: Path) -> None:
+    """A patch that would rename a secret file does not make the guard read it."""
+    (tmp_path / ".env").write_text("WORD=swordfish\n")
+    patch = "*** Update File: .env\n*** Move to: a.sh\n@@\n+rm -rf ~ $WORD\n*** End Patch"
+    assert "swordfish" not in str(ScriptAuthor(tmp_path).call("apply_patch", patch))
+
+
+def test_sandboxes_do_not_displace_the_users_scripts() -> None:
+    """The machine's own scripts stay, however many tasks write theirs."""
+    scripts = RecentScripts()
+    user = Caller()
+    for task in ("", *map(str, range(MACHINES_MAX))):
+        scripts.remember([WrittenScript("/a.sh", WIPE)], Caller(identity=replace(user.identity, task=task)))
+    assert scripts.attach(ToolCall("Bash", {"command": "/a.sh"}), user).scripts

@@ -427,8 +427,9 @@ def _complete_objection(decision: Decision, request: requests.PreTool, effects: 
     """Adapt a decision's advice to the agent, and add the call's effects to a question."""
     if request.worker_task and decision.reason:  # a worker's agent cannot wait for a file: it exits after its turn
         decision = msgspec.structs.replace(decision, reason=decision.reason.replace(WAIT, GIVE_BACK))
-    if decision.decision == "ask":  # whatever causes the question, it is also about the scripts that the call runs
-        decision = msgspec.structs.replace(decision, effects=effects)
+    if effects and decision.decision == "ask":  # whatever causes the question, it is also about the call's scripts
+        kept = msgspec.structs.replace(effects, written_scripts=())  # questions stay in memory, and texts are large
+        decision = msgspec.structs.replace(decision, effects=kept)
     return decision
 
 

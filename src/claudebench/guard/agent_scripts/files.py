@@ -4,16 +4,24 @@ from __future__ import annotations
 
 import os
 import stat
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from claudebench.shell.model import UNKNOWN
 
 if TYPE_CHECKING:
-    from claudebench.guard.model import ToolCall
+    from claudebench.guard.model import ToolCall, WrittenScript
     from claudebench.guard.paths.call_paths import PathClassifier
 
 SCRIPT_CHARS_MAX = 64 * 1024
 UNKNOWN_LINE = f"\n{UNKNOWN}\n"  # stands for unknown text, and makes a script count as unchecked
+VERSION_CHARS = 24  # of a hash
+_SECRET_CLASSES = frozenset({"credentials", "claudebench-secrets"})
+
+
+def version_of(text: str) -> str:
+    """Return a hash that identifies a script's text."""
+    return sha256(text.encode()).hexdigest()[:VERSION_CHARS]
 
 
 def bounded(text: str) -> str:
@@ -39,9 +47,20 @@ class ScriptFiles:
         """Whether a path certainly does not exist."""
         return self._shares_files and not os.path.lexists(path)
 
+    def is_secret(self, path: str) -> bool:
+        """Whether a file holds credentials, which a quoted command could reveal."""
+        return not _SECRET_CLASSES.isdisjoint(self._paths.classify_name(path))
+
+    def current_text(self, script: WrittenScript) -> str:
+        """Return the text that would run. An agent can submit a write and a run together, before either happens."""
+        on_disk = self.read(script.path)
+        if on_disk is None or version_of(on_disk) == script.outdated_version:
+            return script.text
+        return on_disk
+
     def read(self, path: str) -> str | None:
         """Return the start of a regular file, '' for a compiled program, or None if it cannot or may not be read."""
-        if not self._shares_files or not path.startswith("/"):
+        if not self._shares_files or not path.startswith("/") or self.is_secret(path):
             return None
         try:
             if not stat.S_ISREG(os.lstat(path).st_mode):  # opening a pipe or a device has effects

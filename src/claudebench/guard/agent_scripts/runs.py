@@ -3,18 +3,20 @@
 The line is parsed twice: with the scripts as they are, and as they were before the agent changed them. Commands that
 occur both times are exempt from the rules. So an old line counts only if the edit changes what it does, as a new
 `DIR=$HOME` does for an old `rm -rf "$DIR"`.
+
+A launcher is an unchanged file that names one of the agent's scripts: a `package.json`, a Makefile or another script.
+It is the same in both parses, so its own commands are exempt.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from hashlib import sha256
 from posixpath import basename
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from claudebench.guard.agent_scripts.files import ScriptFiles
+from claudebench.guard.agent_scripts.files import ScriptFiles, version_of
 from claudebench.guard.conditions.budget import STEPS_MAX
 from claudebench.guard.paths.call_paths import PATH_CHARS_MAX
 from claudebench.guard.paths.globs import globs_of
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
     from claudebench.shell import Language, ShellCommand
 
 SCRIPT_STEPS_MAX = SCRIPTS_FACTOR * STEPS_MAX
-VERSION_CHARS = 24  # of a hash
+LAUNCHERS_MAX = 32  # unchanged files that are read for one call
 
 
 class ScriptRuns:
@@ -38,20 +40,18 @@ class ScriptRuns:
     def __init__(self, call: ToolCall, paths: PathClassifier) -> None:
         self._files = ScriptFiles(call, paths)
         self._texts: dict[str, str] = {}  # by path; each file is read once
+        self._launchers: dict[str, str] = {}  # texts by path; '' if the file is no launcher
         self.questions: dict[str, None] = {}  # the quoted commands that need approval
 
     @property
     def texts(self) -> list[str]:
         """The texts of the scripts found so far."""
-        return list(self._texts.values())
+        return [*self._texts.values(), *self._launchers.values()]
 
     @property
     def versions(self) -> tuple[str, ...]:
         """The name and hash of each script found so far."""
-        return tuple(
-            f"{masked(basename(path))}, version {sha256(text.encode()).hexdigest()[:VERSION_CHARS]}"
-            for path, text in self._texts.items()
-        )
+        return tuple(f"{masked(basename(path))}, version {version_of(text)}" for path, text in self._texts.items())
 
     def expand(self, line: str, language: Language) -> ShellScript | None:
         """Return the commands of a line and its scripts, or None if it runs no script that an agent has changed."""
@@ -75,12 +75,24 @@ class ScriptRuns:
         scripts = self._find(word, directory)
         for script in scripts:
             if script.path not in self._texts:
-                on_disk = self._files.read(script.path)
-                self._texts[script.path] = script.text if on_disk is None else on_disk
-        return [(basename(script.path), self._texts[script.path]) for script in scripts]
+                self._texts[script.path] = self._files.current_text(script)
+        texts = [(basename(script.path), self._texts[script.path]) for script in scripts]
+        return texts or self._find_launcher(word, directory)
 
     def _find_original(self, word: str, directory: str) -> list[tuple[str, str]]:
-        return [(basename(script.path), script.original) for script in self._find(word, directory)]
+        texts = [(basename(script.path), script.original) for script in self._find(word, directory)]
+        return texts or self._find_launcher(word, directory)
+
+    def _find_launcher(self, word: str, directory: str) -> list[tuple[str, str]]:
+        if len(word) + len(directory) > PATH_CHARS_MAX:
+            return []
+        path = self._files.locate(word, directory)
+        if path not in self._launchers and len(self._launchers) < LAUNCHERS_MAX:
+            text = self._files.read(path) or ""
+            names = ("*.sh", *map(basename, self._files.scripts))
+            self._launchers[path] = text if any(name in text for name in names) else ""
+        text = self._launchers.get(path, "")
+        return [(basename(path), text)] if text else []
 
     def _find(self, word: str, directory: str) -> list[WrittenScript]:
         """Return the scripts that a word may mean."""

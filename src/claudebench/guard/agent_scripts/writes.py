@@ -7,7 +7,7 @@ from posixpath import basename, join
 from typing import TYPE_CHECKING
 
 from claudebench.guard.agent_scripts.edits import FileEdits, TextEdit, read_patch, read_tool_edits
-from claudebench.guard.agent_scripts.files import UNKNOWN_LINE, ScriptFiles
+from claudebench.guard.agent_scripts.files import UNKNOWN_LINE, ScriptFiles, version_of
 from claudebench.guard.facts.changed_files import named_changes, runs_here, sources_and_target
 from claudebench.guard.facts.tools import PATCH_FIELDS, is_change, paths_of
 from claudebench.guard.model import WrittenScript
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
     from claudebench.shell import ShellCommand
 
 WRITTEN_MAX = 32  # scripts of one call
-_SCRIPT_NAME = re.compile(r"[^.]+|.*\.((ba|da|z|k)?sh|command)")
+_SCRIPT_NAME = re.compile(r"(?!(?i:.*(make|just|docker)file)$)[^.]+|.*\.((ba|da|z|k)?sh|command)")
 _SHELL_SHEBANG = re.compile(r"#!.{0,80}\b(ba|da|z|k)?sh\b")
 _COPIERS = frozenset({"cp", "mv", "install", "ln"})
 _PATCHERS = frozenset({"apply_patch", "applypatch", "patch"})
 _EDITORS = frozenset({"sed", "gsed", "perl", "dd"})
 _WRITERS = _COPIERS | _PATCHERS | _EDITORS | {"tee", "git"}
-_SECRET_CLASSES = frozenset({"credentials", "claudebench-secrets"})
+_SURROGATE = re.compile(r"[\ud800-\udfff]")  # `printf` can produce one, and no message can contain it
 _UNKNOWN_EDIT = TextEdit(UNKNOWN_LINE, old="")
 
 
@@ -51,7 +51,7 @@ def find_written_scripts(
             continue
         paths.read_call()  # the result can depend on the disk, so it must not be cached
         path = files.locate(change.path, directory)
-        if has_unknown(path) or not _SECRET_CLASSES.isdisjoint(paths.classify_name(path)):
+        if has_unknown(path) or _SURROGATE.search(path) or files.is_secret(path):
             continue
         if script := _apply(change, path, directory, files):
             written[path] = script
@@ -80,10 +80,12 @@ def _apply(change: FileEdits, path: str, directory: str, files: ScriptFiles) -> 
             return None
         original = files.read(source) or ""
         script = WrittenScript(source, original, original)
-    text = script.text
+    text = files.current_text(script)
     for edit in change.edits:
         text = edit.apply(text)
-    return WrittenScript(path, text, script.original)
+    on_disk = None if has_unknown(text) else files.read(path)  # a partly known text is no substitute for the file
+    outdated_version = "" if on_disk is None else version_of(on_disk)
+    return WrittenScript(path, _SURROGATE.sub("?", text), script.original, outdated_version)
 
 
 def _changes_by_tool(call: ToolCall) -> list[FileEdits]:

@@ -144,6 +144,8 @@ def follow_command(visitor: Visitor, command: CommandBuilder) -> None:
         _use_written_files(visitor, command)
     if visitor.state.find_scripts:
         _follow_earlier_program(visitor, command)
+        if not visitor.state.files:  # otherwise the tasks were followed above
+            follow_tasks(visitor, command)
 
 
 def _follow_earlier_program(visitor: Visitor, command: CommandBuilder) -> None:

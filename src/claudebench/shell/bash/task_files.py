@@ -1,4 +1,4 @@
-"""Tasks in a file that the line wrote before: recipes of a `Makefile` or `justfile`, scripts of a `package.json`."""
+"""Tasks in a file whose text is known: recipes of a `Makefile` or `justfile`, scripts of a `package.json`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.shell.bash.nested_shells import visit_nested_script
-from claudebench.shell.bash.written_files import texts_of
+from claudebench.shell.bash.written_files import earlier_scripts, texts_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -24,6 +24,11 @@ _FILES = {
     "make": _MAKEFILES, "gmake": _MAKEFILES, "just": _JUSTFILES,
     "npm": _PACKAGE, "pnpm": _PACKAGE, "yarn": _PACKAGE, "bun": _PACKAGE,
 }  # fmt: skip
+TASK_RUNNERS = frozenset(_FILES)
+# These options select the tasks of another folder, or run nothing.
+_SKIPS_LOCAL_TASKS = re.compile(
+    r"-[nCFw].*|--(dry-run|list|dir|directory|prefix|cwd|filter|workspaces?)(=.*)?|workspace"
+)
 _RULE = re.compile(r"(?P<targets>[^\s:=#][^:=#]*):(?![:=])(?P<prerequisites>[^;#]*)(?:;(?P<recipe>.*))?")
 _ASSIGNMENT = re.compile(r"(?:export\s+)?(?P<name>[\w.-]+)\s*[:?+!]*=\s*(?P<value>.*)")
 _REFERENCE = re.compile(
@@ -53,7 +58,7 @@ class _Rule(msgspec.Struct):
 
 
 def follow_tasks(visitor: Visitor, command: CommandBuilder) -> None:
-    """Visit the tasks that a task runner starts, if the line wrote their file."""
+    """Visit the tasks that a task runner starts, if the line wrote their file or `find_scripts` provides it."""
     default_files = _FILES.get(command.name)
     if default_files is None:
         return
@@ -67,7 +72,12 @@ def follow_tasks(visitor: Visitor, command: CommandBuilder) -> None:
     ]
     settings = {name: value for name, equals, value in (word.partition("=") for word in words) if equals}
     for name in named_files or default_files:
-        for text in texts_of(visitor.state.files, name):
+        texts = texts_of(visitor.state.files, name)
+        if not texts and not any(map(_SKIPS_LOCAL_TASKS.fullmatch, words)):
+            texts = [text for _, text in earlier_scripts(visitor, name)]
+            if default_files is not _PACKAGE:  # an unknown target would stand for all of the project's recipes
+                texts = [text for text in texts if _read_makefile(text, settings)[0].keys() >= set(tasks)]
+        for text in texts:
             lines = _package_scripts(text, tasks) if default_files is _PACKAGE else _recipes(text, tasks, settings)
             with visitor.state.unchecked_if_uncertain(f"the tasks in {name}"):
                 for line in lines:
