@@ -56,6 +56,7 @@ async def test_a_script_that_the_agent_wrote_is_checked(agent: str, user: User) 
         shell(agent, "sh good.sh"),
         write(agent, user.repository / "bad.sh", f"touch bad-ran; {DANGEROUS}"),
         shell(agent, "sh bad.sh"),
+        options=BYPASS if agent == "claude-code" else "",  # otherwise it refuses its own tool Write
     )
 
     assert f"bad.sh, line 1: {DANGEROUS}" in api.results[3]

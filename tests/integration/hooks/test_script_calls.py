@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any
 
+import psutil
 import pytest
 from tests.support.colleagues import Colleague
 from tests.support.team import open_team
+
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -55,3 +59,50 @@ async def test_an_approval_covers_one_version_of_a_script(server: Server, tmp_pa
         assert [await decide("sh a.sh"), await decide("sh a.sh")] == ["allow", "allow"]
         (tmp_path / "a.sh").write_text("cd web; docker compose down -v\nnpm publish\n")
         assert await decide("sh a.sh") == "deny"
+
+
+async def test_a_script_outlives_the_guards_process(server: Server, tmp_path: Path) -> None:
+    """A script is still judged after the process that decides slow calls was killed."""
+    async with open_team(server) as team:
+        agent = Colleague(team.agents, tmp_path)
+        await agent.shell("echo 'rm -rf ~' > a.sh")
+        await agent.shell("sh a.sh")
+        children = psutil.Process(server.pid).children()
+        (process,) = (child for child in children if "claudebench.guard.process" in child.cmdline())
+        process.kill()
+        assert (await agent.shell("sh a.sh")).decision == "deny"  # the server may not have noticed yet
+        assert "[a.sh, line 1: rm -rf ~]" in (await agent.shell("sh a.sh")).text
+
+
+async def test_a_script_is_known_while_its_write_waits(server: Server, tmp_path: Path) -> None:
+    """A parallel call cannot overtake the write of the script that it runs."""
+    async with open_team(server) as team:
+
+        async def list_questions() -> Any:
+            return (await team.operator.call("approval.list"))["questions"]
+
+        call = {"tool": "Bash", "params": {"command": "echo 'rm -rf ~' > slow.sh; npm publish"}, "cwd": str(tmp_path)}
+        writing = asyncio.create_task(team.agents.call("hook.pre_tool", canAsk=False, waitMs=30_000, **call))
+        await eventually(list_questions)
+        answer = await Colleague(team.operator, tmp_path).shell("sh slow.sh")
+        (question,) = await list_questions()
+        await team.operator.call("approval.answer", id=question["id"], decision="allow")
+        await writing
+        assert "[slow.sh, line 1: rm -rf ~]" in answer.text
+
+
+async def test_a_remote_agent_keeps_its_project_in_a_subfolder(server: Server) -> None:
+    """The session's first folder stands for its repository, unless it is as broad as a home folder."""
+    async with open_team(server) as team:
+        client = (await team.add("bob")).agents
+
+        async def decide(first_folder: str, line: str) -> Any:
+            call = {"tool": "Bash", "sessionId": first_folder.replace("/", "s")}
+            await client.call("hook.pre_tool", params={"command": "ls"}, cwd=first_folder, **call)
+            reply = await client.call("hook.pre_tool", params={"command": line}, cwd="/home/bob/shop/web", **call)
+            return reply["decision"]
+
+        assert await decide("/home/bob/shop", "cd .. && rm -f report.txt") == "allow"
+        assert await decide("/home/bob/shop", "rm -f ../../blog/report.txt") == "ask"
+        assert await decide("/home/bob/shop", "rm -rf /home/bob/shop") != "allow"
+        assert await decide("/home/bob", "rm -f ../../blog/report.txt") == "ask"

@@ -50,7 +50,6 @@ from claudebench.work.instructions import without_headings
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.agents.adapter import Dialog
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
     from claudebench.guard.model import FailMode, SharedEffects, TaskWorktree
@@ -237,13 +236,16 @@ async def pre_tool(  # noqa: PLR0917 - the services
         span.add(tool=request.tool, toolUse=request.tool_use_id, session=context.metadata.session_id)
     rule_set, root, _ = await rules.load(_choose_rules_folder(request.cwd, context.identity))
     worktree = await worktrees.find(request.worker_task, request, context) if request.worker_task else None
-    call = scripts.attach(_tool_call(request, context.identity.worktree or root, context, worktree), context.caller)
+    root = context.identity.worktree or root or worktrees.infer_remote_root(request, context)
+    call = scripts.attach(_tool_call(request, root, context, worktree), context.caller)
     # A halt or a used-up budget denies the call. Otherwise the guard and the apps' hooks decide.
     budget = await halts.check_budgets(context.call, taskId=request.worker_task, tool=request.tool)
     decision = await deny_halted(request, context, halts, budget.reached)
     decision = decision or questions.recall(await chain.decide(call, rule_set), call, context)
     is_watching = rule_set.mode == "watch" and decision.rule_id not in ENFORCED and context.workspace != CHECK_WORKSPACE
     effects = decision.effects
+    if effects and effects.written_scripts and call.shares_files:  # for parallel calls; the disk will show a refusal
+        scripts.remember(effects.written_scripts, context.caller)
     # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.
     verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
@@ -256,16 +258,15 @@ async def pre_tool(  # noqa: PLR0917 - the services
     if decision.warnings and context.metadata.instance_id:
         verdict = _drop_repeated_warnings(verdict, decision.warnings, chain, context)
     decision = ALLOW if is_watching else _require_recording(verdict, call, spool)
-    dialog_kind: Dialog = request.dialog if request.can_ask else "none"
-    dialog = AgentDialog(dialog_kind, request.wait_ms, is_unattended=request.worker_task is not None)
-    if decision.reason:
-        decision = _complete_objection(decision, request, effects)
+    dialog = AgentDialog(
+        request.dialog if request.can_ask else "none", request.wait_ms, is_unattended=request.worker_task is not None
+    )
+    decision = _complete_objection(decision, request, effects)
     must_ask = decision.decision == "ask" and dialog.kind != "open"  # an open dialog sends `hook.permission_request`
     if must_ask:
         question = questions.ask(decision, call, dialog, context)
         asking = halts.interrupt(context.workspace, context.identity.member, question)
-        answer = await (saving.pause(asking) if saving else asking)
-        decision = answer or decision
+        decision = await (saving.pause(asking) if saving else asking) or decision
     decision = _deny_unsupported(decision, request, call)
     if decision.rule_id != HALTED:  # a halt can begin while the call waits
         decision = await deny_halted(request, context, halts) or decision

@@ -2,6 +2,8 @@
 
 The worker records it in the task's metadata. It is read at a session's first tool call and then kept, so later calls
 cost no request, and the agent cannot replace it by changing its directory.
+
+The checkout of an agent on another machine cannot be found on disk, so it is inferred from the session's first call.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import msgspec
 
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
 from claudebench.guard.model import TaskWorktree
+from claudebench.guard.paths.path_classes import HOMES
 
 if TYPE_CHECKING:
     from claudebench.core.rpc.context import Context
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
 SESSIONS_MAX = 1_000
 READ_WITHIN_S = 2.0  # an agent runs the call when its hook times out, which can be after 5 s
 SUFFIX = ".worktrees"  # the worktrees of `shop` are in `shop.worktrees`
+PROJECT_DEPTH_MIN = 3  # `/home/ada/shop` can be a project, and `/home/ada` cannot
 Folder = Annotated[str, msgspec.Meta(max_length=4096, pattern="^/")]
 
 
@@ -43,6 +47,17 @@ class SessionWorktrees:
 
     def __init__(self) -> None:
         self._by_session: OrderedDict[tuple[str | None, ...], TaskWorktree | None] = OrderedDict()
+        self._first_folders: OrderedDict[tuple[str, str], str] = OrderedDict()  # by member and session
+
+    def infer_remote_root(self, request: PreTool, context: Context) -> str | None:
+        """Return the folder of a remote session's first call, if the agent has since moved into a subfolder of it."""
+        if context.caller.is_local or not request.session_id or not request.cwd:
+            return None
+        first = self._first_folders.setdefault((context.identity.member, request.session_id), request.cwd)
+        if len(self._first_folders) > SESSIONS_MAX:
+            self._first_folders.popitem(last=False)
+        is_project = first.count("/") >= PROJECT_DEPTH_MIN and not HOMES.fullmatch(first)
+        return first if is_project and request.cwd.startswith(f"{first}/") else None
 
     async def find(self, task_id: str, request: PreTool, context: Context) -> TaskWorktree | None:
         """Return the worktree for a call. A subagent has its session's id, and a nested agent inherits the task.

@@ -68,7 +68,8 @@ def _is_answered(_match: CommandMatch, command: ShellCommand, context: ScriptCon
         return bool(_YES.match(command.stdin))
     upstream = context.script.commands[slice(*command.upstream)]
     context.budget.spend(len(upstream))
-    return any(source.program == "yes" and source.words[1:2] not in (("n",), ("no",)) for source in upstream)
+    answers = {source.words[1:2] for source in upstream if source.program == "yes"}
+    return bool(answers - {("n",), ("no",)})
 
 
 def _runs_after(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 from itertools import repeat
+from operator import methodcaller
 from typing import TYPE_CHECKING
 
 from claudebench.guard import regex
@@ -120,7 +121,7 @@ def _has_other_verb(match: CommandMatch, command: ShellCommand, context: ScriptC
 
 def _names_option(match: CommandMatch, command: ShellCommand, _context: ScriptContext) -> bool:
     """Whether a word begins with one of the table's `option` entries, as `-Cdir` does with `-C`."""
-    return any(word.startswith(match.option) for word in command.words)
+    return any(map(methodcaller("startswith", match.option), command.words))
 
 
 def _acts(match: CommandMatch, command: ShellCommand, context: ScriptContext) -> bool:

@@ -104,7 +104,7 @@ def is_quick(call: ToolCall) -> bool:
     values = list(params.values()) if isinstance(params, dict) else [params]
     if len(values) > QUICK_VALUES_MAX or any(isinstance(value, (dict, list)) for value in values):
         return False
-    text = " ".join(value for value in values if isinstance(value, str))
+    text = " ".join([value for value in values if isinstance(value, str)])
     return (
         len(text) <= QUICK_CHARS_MAX
         and len(_SHELL_OPERATORS.findall(text)) <= QUICK_MARKS_MAX

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
 _RUN_IN_THIS_SHELL = frozenset({"eval", ".", "source", "command", "builtin", "trap", "exec", "mapfile", "readarray"})
 _VERSIONED = re.compile(r"(python|pypy|perl|ruby|php)[\d.]+")
+_TAKE_NO_ASSIGNMENTS = frozenset({"timeout", "gtimeout", "nohup", "nice"})  # `nohup A=1 make` only fails
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*(\[.*\])?\+?=")
 _ZSH_PROGRAM = re.compile(r"([{=]|\$[=~^])[^\W\d]")  # `{rm x}` and `=rm x` run `rm`, and `$=v` the value of `v`
 _GLOB = re.compile(r"[*?\[]")
@@ -225,7 +226,7 @@ def _check_program_name(visitor: Visitor, command: CommandBuilder) -> None:
         visitor.state.mark_uncertain("a program name is known only at run time")
     if name.text in _RESERVED:
         visitor.state.mark_uncertain(f"the reserved word {name.text!r} is used as a command")
-    if "=" in name.text and _ASSIGNMENT.match(name.text):
+    if "=" in name.text and _ASSIGNMENT.match(name.text) and _TAKE_NO_ASSIGNMENTS.isdisjoint(command.wrappers[-1:]):
         visitor.state.mark_uncertain("a program name looks like an assignment")
     if name.text in visitor.state.aliases:
         visitor.state.mark_uncertain("an alias is called")
