@@ -12,7 +12,7 @@ from claudebench.guard.engine import Guard
 from claudebench.guard.model import ToolCall
 from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.undo.journal import Journal
-from claudebench.undo.model import CallStart, UndoLimits, UndoSelection
+from claudebench.undo.model import CallStart, UndoLimits, UndoSelection, list_discards
 from claudebench.undo.requests import UndoRequests
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class LocalSnapshots:
             effects = Guard(builtin_rules()).decide(call).effects
             assert effects
             assert effects.writes
-            start = replace(start, discarded=effects.discarded, **asdict(effects.writes))
+            start = replace(start, discarded=list_discards(effects), **asdict(effects.writes))
         else:
             start = replace(start, directories=(str(checkout),), runs_git=True, written_globs=(f"{checkout}/**",))
         assert not self.run(self.requests.begin(agent, start, math.inf)).problem

@@ -8,30 +8,38 @@ from fnmatch import fnmatchcase
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.undo.authors import RunningCall, find_fixed_part, session_of_agent
 from claudebench.undo.journal import is_within
 from claudebench.undo.model import WAIT_S, CheckoutProtection, LeftOutFolder
+from claudebench.undo.path_globs import PathGlobs
+from claudebench.undo.priorities.generated import can_be_rebuilt
 from claudebench.undo.restore import relative
-from claudebench.undo.versions import ABSENT, UNSAVED
+from claudebench.undo.versions import ABSENT, LEFT_OUT, UNSAVED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.undo.authors import RunningCall
     from claudebench.undo.journal import Journal
     from claudebench.undo.model import ProtectionState
     from claudebench.undo.priorities.ignores import FileGroup
+    from claudebench.undo.priorities.samples import DataFile
     from claudebench.undo.scanner import Scanner
 
 LATE_COMMANDS_MIN = 3  # in a row, before a checkout counts as slow
 LEFT_OUT_MAX = 20
 UNSAVED_CHECKED_MAX = 10_000  # for one glob
+SEARCHES_MAX = 8  # of unsaved folders, for one call
 DISK_FULL = "the disk of the snapshots is nearly full"
 _IGNORE_HINT = "add data and build output to .gitignore"
+_CREATOR = """SELECT agent, call FROM changes JOIN authors ON change = changes.id JOIN calls ON call = calls.id
+    WHERE path = ? AND old_mode = 0 ORDER BY change DESC LIMIT 1"""
+_HAS_DELETED = "SELECT 1 FROM authors JOIN changes ON change = id WHERE call = ? AND new_mode = 0 AND NOT is_history"
 
 
 class DiscardedPaths(NamedTuple):
     """The paths that a command deletes or reverts."""
 
+    globs: PathGlobs  # matches them and everything below them
     fixed_part: bytes  # of the glob
     patterns: list[bytes]  # for each level of the glob
     includes_ignored: bool  # False for commands such as `git reset --hard`
@@ -100,6 +108,61 @@ class CheckoutCoverage:
             if unchecked := next(candidates, b""):
                 return unchecked
         return b""
+
+    def find_doomed_data(self, call: RunningCall) -> bytes:
+        """Return an unsaved path in which a call deletes ignored files that no tool can rebuild, or b''."""
+        for paths, unsaved in islice(self._list_reached_data(call), SEARCHES_MAX):
+            # Look at the files, because `find . -name '*.orig' -delete` reaches every folder and harms none.
+            for file in self._scanner.samples.walk(unsaved):
+                if paths.globs.match(file.path) and self._is_data(file.path):
+                    return unsaved
+        return b""
+
+    def _list_reached_data(self, call: RunningCall) -> Iterator[tuple[DiscardedPaths, bytes]]:
+        for paths in _list_discards(call):
+            if not paths.includes_ignored:
+                continue
+            for path in islice(self._journal.list_unsaved(paths.fixed_part), UNSAVED_CHECKED_MAX):
+                if os.path.isdir(path):
+                    is_reached = self._reaches(paths, path) and self._is_data(path + b"/")
+                else:
+                    is_reached = paths.globs.match(path) and self._is_data(path)
+                if is_reached and not self._is_own_output(path, call):
+                    yield paths, path
+
+    def _is_data(self, path: bytes) -> bool:
+        group = self._scanner.ignores.group_of(path)
+        return group.is_ignored and not can_be_rebuilt(path, group.root)
+
+    def _is_own_output(self, path: bytes, call: RunningCall) -> bool:
+        """Return whether the call's session has created a path or its ignored folder, and not by a move."""
+        for created in (path, self._scanner.ignores.rules_for(path).ignored_folder):
+            agent, creation = self._journal.run(_CREATOR, (created,)).fetchone() or ("", 0)
+            if session_of_agent(agent) == session_of_agent(call.start.agent):
+                return not self._journal.read_value(_HAS_DELETED, creation)
+        return False
+
+    def sample_named(self, call: RunningCall) -> None:
+        """Add the files that a call's patterns match in left-out folders to the samples.
+
+        After `mv data/raw .`, an undo would otherwise see only new files, and remove the only copy.
+        """
+        samples = self._scanner.samples
+        named: dict[bytes, list[DataFile]] = {}  # by folder
+        for folder, top, glob in islice(self._list_globs_in_left_out(call), SEARCHES_MAX):
+            pattern = PathGlobs({glob})
+            named.setdefault(folder, []).extend(file for file in samples.walk(top) if pattern.match(file.path))
+        for folder, files in named.items():
+            samples.add(folder, files)
+
+    def _list_globs_in_left_out(self, call: RunningCall) -> Iterator[tuple[bytes, bytes, bytes]]:
+        for glob in sorted(call.written_globs | call.edited_globs):
+            top = os.fsencode(find_fixed_part(os.fsdecode(glob)))
+            if not os.path.isdir(top):
+                continue
+            folder = self._scanner.ignores.rules_in(top).ignored_folder
+            if folder and self._journal.get(folder).version.content == LEFT_OUT and not call.discards(top):
+                yield folder, top, glob
 
     def _reaches(self, paths: DiscardedPaths, path: bytes) -> bool:
         """Return whether a command may discard a path, or something below it."""
@@ -179,5 +242,7 @@ def _list_discards(call: RunningCall) -> list[DiscardedPaths]:
         # `**` stands for any number of levels, and so can any wildcard in a git command.
         head, recursive, _ = os.fsencode(glob).partition(b"**")
         patterns = (head + recursive).rstrip(b"/").split(b"/") if kind == "all" else []
-        discards.append(DiscardedPaths(fixed_part, patterns, includes_ignored=kind not in ("tracked", "untracked")))
+        includes_ignored = kind not in ("tracked", "untracked")
+        globs = PathGlobs({os.fsencode(f"{glob}/**")})
+        discards.append(DiscardedPaths(globs, fixed_part, patterns, includes_ignored))
     return discards

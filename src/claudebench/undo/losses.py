@@ -30,10 +30,11 @@ from claudebench.undo import history
 from claudebench.undo.authors import RunningCall, find_checkout, find_fixed_part, session_of_agent
 from claudebench.undo.journal import ABSENT, FileVersion, is_within
 from claudebench.undo.model import CallLoss
+from claudebench.undo.priorities.generated import can_be_rebuilt, is_generated
 from claudebench.undo.priorities.ignores import GitIgnores
 from claudebench.undo.restore import relative
 from claudebench.undo.scanner import IGNORED, INSTALLED
-from claudebench.undo.versions import EXCLUDED, LISTED, read_status
+from claudebench.undo.versions import EXCLUDED, LEFT_OUT, LISTED, read_status
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,10 +48,6 @@ FILES_MAX = 500  # files compared for one call
 MB = 10**6
 GB = 10**9
 _APPENDS = re.compile(r">>|\btee +(-a|--append)")
-_GENERATED = re.compile(
-    rb"/(dist|_?build|out|target|coverage|htmlcov|logs?|tmp|\.cache|[^/]*\.egg-info)/"
-    rb"|(\.(log|out|pid|tmp|bak|orig|o|so|class|lock)|-lock\.\w+|-shm|-wal|-journal|/\.coverage|/coverage\.xml)$"
-)
 _PRECIOUS = re.compile(rb"(/\.env[^/]*|\.(db|sqlite3?|duckdb|pem|key|tfstate))$")  # valuable however small they are
 _FORMATTING = (string.punctuation + " \t\r").encode()  # the characters that a code formatter changes
 
@@ -265,7 +262,8 @@ def _was_unsaved(journal: Journal, old: FileVersion) -> bool:
 
 
 def _is_generated(change: SavedChange, root: bytes) -> bool:
-    return bool(_GENERATED.search(_path_with_slash(change), len(root)))
+    check = can_be_rebuilt if change.old.content == LEFT_OUT else is_generated
+    return check(_path_with_slash(change), root)
 
 
 def _path_with_slash(change: SavedChange) -> bytes:

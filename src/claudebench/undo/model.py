@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from msgspec import Meta
 
 from claudebench.timeouts import DEFAULT_TIMEOUTS
+
+if TYPE_CHECKING:
+    from claudebench.guard.model import SharedEffects
 
 WAIT_S = DEFAULT_TIMEOUTS.snapshot_s
 """How long a tool call waits at most for its snapshot."""
@@ -42,7 +45,7 @@ class CallStart(msgspec.Struct, frozen=True, kw_only=True):
     summary: str  # with secrets masked
     files: tuple[str, ...] = ()  # the files that it names. Without `directories`, it changes no others.
     directories: tuple[str, ...] = ()  # the working directories of its shell commands
-    discarded: tuple[tuple[str, str], ...] = ()  # (glob, kind) of the files that it deletes or reverts: `SharedEffects`
+    discarded: tuple[tuple[str, str], ...] = ()  # (glob, kind) of the files that it deletes or reverts: `list_discards`
     runs_git: bool = False
     written_globs: tuple[str, ...] = ()  # the paths that it is known to create, change or delete
     edited_globs: tuple[str, ...] = ()  # the same, but only for paths that exist already
@@ -50,11 +53,19 @@ class CallStart(msgspec.Struct, frozen=True, kw_only=True):
     goes_on: bool = False  # it leaves a command running in the background
 
 
+def list_discards(effects: SharedEffects) -> tuple[tuple[str, str], ...]:
+    """Return the globs that a call deletes or reverts. Only the kinds `all` and `ignored` reach ignored files."""
+    destroyed_globs = {glob for glob, _ in effects.destroyed}
+    stashed = [(glob, "tracked") for glob, _ in effects.discarded if glob not in destroyed_globs]
+    return (*effects.destroyed, *stashed)
+
+
 class CallSnapshot(msgspec.Struct, frozen=True):
     """The result of the snapshot before a call. `problem` is the reason why it is incomplete, or ''."""
 
     problem: str = ""
     is_in_checkout: bool = True
+    deletes_unsaved_data: bool = False  # git ignores it, but it is neither build output nor the session's own
 
 
 Restorable = Literal["all", "part", "nothing"]

@@ -153,6 +153,10 @@ class UndoRequests:
             problem = self._find_snapshot_problem(call)
         if call.trees and was_scanned:  # late calls are normal during the first scan
             self._coverage.count_command(call.roots[0], is_late=problem == TOO_SLOW)
+        doomed_data = self._coverage.find_doomed_data(call)
+        if doomed_data and call.is_sure:
+            problem = _describe_unsaved(doomed_data, call.roots[0])
+        self._coverage.sample_named(call)
 
         # The running call is stored too, so that the next snapshot process can recover it if this one is killed.
         state = msgspec.msgpack.encode((token, call))
@@ -162,7 +166,7 @@ class UndoRequests:
             self._journal.update_call(call.id, not_saved=problem)
         self._authors.running[token] = call
         self.gaps.note_use(start.workspace, call.roots)
-        return model.CallSnapshot(problem)
+        return model.CallSnapshot(problem, deletes_unsaved_data=bool(doomed_data))
 
     def _save_before(self, call: RunningCall, until_s: float) -> Iterator[None]:
         """Scan what a call can change, and use the time that is left to copy large files."""
@@ -182,7 +186,7 @@ class UndoRequests:
         if b"/.git/" in checkout:  # all its files would be mistaken for git's own
             return "the checkout is inside of a directory .git"
         if unsaved := self._coverage.find_unsaved(call):
-            return f"{restore.relative(unsaved, checkout)[-200:]} could not be saved"
+            return _describe_unsaved(unsaved, checkout)
         return ""
 
     def end(
@@ -538,6 +542,10 @@ class UndoRequests:
             return None
         # Unlike `splitlines`, this splits only at "\n", as git does.
         return re.findall(r"[^\n]*\n|[^\n]+", data.decode(errors="replace"))
+
+
+def _describe_unsaved(path: bytes, checkout: bytes) -> str:
+    return f"{restore.relative(path, checkout)[-200:]} could not be saved"
 
 
 def _run_briefly(job: Iterator[None]) -> Iterator[None]:

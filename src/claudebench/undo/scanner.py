@@ -5,7 +5,7 @@ take turns, and an edit does not have to wait for the first scan of a large chec
 
 A scan records every change, but copies only a limited amount besides source files. Further files, and ignored folders
 that were never listed, go to the root's *backlog*. An ignored folder over its limit is *left out*: it is neither listed
-nor watched, and only the paths that a call names are saved in it.
+nor watched, and only the paths that a call names are saved in it. A sample of its files reveals losses.
 
 A path that was never visited is unknown, not absent. When an existing directory is listed for the first time, its
 entries are therefore not reported as changes.
@@ -28,6 +28,7 @@ from claudebench.undo.model import CHANGE_SHARE, FIRST_SCAN_SHARE, KEPT_S, NEW_F
 from claudebench.undo.priorities import bounds
 from claudebench.undo.priorities.backlog import SOURCE_BYTES_MAX, CopyAllowance, SaveBacklog, SavePriority
 from claudebench.undo.priorities.ignores import RULE_FILES, GitIgnores
+from claudebench.undo.priorities.samples import FolderSamples
 from claudebench.undo.priorities.shares import FairShares
 from claudebench.undo.versions import LEFT_OUT, read_status, signature_of
 from claudebench.undo.watcher import TreeWatcher
@@ -67,7 +68,7 @@ class Scanner:
 
     def __init__(self, journal: Journal, on_change: Callable[[bytes, FileVersion, FileVersion], None]) -> None:
         self._journal = journal
-        self._on_change = on_change
+        self._record_change = on_change
         self._data_dir = os.fsencode(os.path.dirname(journal.folder))
         self._pending: dict[bytes, int] = {}  # path to visit -> the number of the earliest scan that needs it
         self._scan_count = 0
@@ -76,6 +77,7 @@ class Scanner:
         self.watcher = TreeWatcher()
         self.ignores = GitIgnores(self.roots)
         self.bounds = bounds.FolderBounds(journal.limits.bytes, self._is_outside_bounds)
+        self.samples = FolderSamples(self._is_outside_bounds)
         self.shares = FairShares(journal, self.ignores)
         self.background: list[Iterator[None]] = []
         self.served_root = b""
@@ -96,6 +98,7 @@ class Scanner:
                 self._journal.run("DELETE FROM roots WHERE path = ?", (root,))
                 if not any(is_within(root, other) for other in self.roots):
                     self._journal.remove_below(root)
+                    self.samples.remove_below(root)
                     self._journal.put(root, signature=0, version=ABSENT)
                     self._pending = {path: scan for path, scan in self._pending.items() if not is_within(path, root)}
 
@@ -117,6 +120,8 @@ class Scanner:
             for path in self.watcher.find_changed(root, force_scan=is_full):
                 self._pending.setdefault(path, scan_number)
         yield from self.visit_pending(roots)
+        for root in roots:
+            self._check_samples(root)
 
     def visit_pending(self, roots: Sequence[bytes]) -> Iterator[None]:
         """Visit the paths that are queued in some trees. Yields after each path."""
@@ -239,16 +244,20 @@ class Scanner:
     def _review(self, root: bytes) -> None:
         """Read the ignore rules again, and check whether a root's left-out folders must still be left out."""
         self._reviewed_s[root] = monotonic()
+        self.samples.note_use(root)
         self.ignores.reload()
         self.bounds.drop_deleted()
         for folder in self._journal.list_left_out():
             if is_within(folder, root):
+                if root not in self.scanned_roots:  # the samples of an earlier process are gone
+                    self.samples.renew(root, folder)
                 self._journal.put(folder, signature=0, version=self._journal.get(folder).version)
                 self._pending[folder] = 0
 
     def _readmit(self, folder: bytes) -> bool:
         """Measure a left-out directory. If it fits, mark it as not listed yet and return True."""
         if not self.bounds.measure(folder, self._scan_count):
+            self.samples.renew(self.ignores.rules_for(folder).root, folder)
             return False
         self._drop_entries(folder)
         self._journal.put(folder, signature=0, version=self._journal.get(folder).version._replace(content=UNSAVED))
@@ -273,6 +282,23 @@ class Scanner:
             elif status.st_size > SOURCE_BYTES_MAX:
                 self.shares.release(path, old.content)
                 self._journal.growth += status.st_size / self._journal.limits.bytes  # the next expiry frees the space
+        self.samples.renew(self.ignores.rules_for(folder).root, folder)
+
+    def _check_samples(self, root: bytes) -> None:
+        """Record the sampled files of left-out folders that were deleted or emptied."""
+        for file in self.samples.list_erased(root):
+            self.scan_file(root, file.path)  # if a call has named the file, this records its saved version
+            if self.samples.remove(file.path):
+                old = FileVersion(file.status.st_mode, UNSAVED)
+                self._record_change(file.path, old, self._journal.get(file.path).version)
+
+    def _on_change(self, path: bytes, old: FileVersion, new: FileVersion) -> None:
+        # The samples must not report the same loss again.
+        if old.is_directory and old.content != LISTED and not new.is_directory:
+            self.samples.remove_below(path)
+        else:
+            self.samples.remove(path)
+        self._record_change(path, old, new)
 
     def _drop_entries(self, folder: bytes) -> dict[bytes, SeenFile]:
         """Remove the entries and watches of a directory tree, except for roots in it. Return the entries."""
@@ -325,6 +351,7 @@ class Scanner:
 
     def accept(self, path: bytes) -> FileVersion:
         """Store a path's current version as the last seen one without reporting a change, and return that version."""
+        self.samples.remove(path)
         signature, version = self._journal.get(path)
         status = read_status(path)
         if status and stat.S_ISDIR(status.st_mode):

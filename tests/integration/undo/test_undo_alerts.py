@@ -86,6 +86,24 @@ async def test_only_destroyed_data_is_reported(agents: RawClient, operator: RawC
     assert found == list(UNSAVED_CASES)
 
 
+async def test_deleting_unsaved_data_asks(ada: Developer, operator: RawClient, shop: Path) -> None:
+    """Ignored data without a snapshot needs approval, unlike build output and the session's own data."""
+    add_large_files(shop)
+    await run_shell(shop, "mv rows.csv rows.db; git add .; git commit -qm all")
+    await ada.hook("SessionStart", source="startup")
+    await wait_for_gaps(operator, "Undo leaves out shop/build/, shop/data/")
+    await ada.execute("mkdir sets; truncate -s 1200M sets/own")
+    harmful = ["rm rows.db", "rm -rf data", "rm data/*.bin", "git clean -fdx", "find . -name '*.bin' -delete"]
+    harmless = ["rm -rf build sets", "rm data/*.txt", "find . -name '*.pyc' -delete", "git stash -u", "git clean -fd"]
+    asked = []
+    for command in harmful + harmless:
+        async with ada.calling("Bash", {"command": command}) as answer:
+            if answer.decision == "ask" and "could not be saved" in answer.text:
+                asked.append(command)
+
+    assert asked == harmful
+
+
 async def test_nobody_is_promised_an_undo_of_unsaved_data(
     agents: RawClient, operator: RawClient, shop: Path, shared: Server, workspace: str
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 import shutil
+import subprocess
 from contextlib import contextmanager
 from itertools import repeat
 from typing import TYPE_CHECKING
@@ -175,6 +176,45 @@ def test_only_commands_that_reach_left_out_data_are_unsaved(snapshots: SmallSnap
     assert problems == ["", "", "", "data could not be saved", "data could not be saved"]
 
 
+@pytest.mark.parametrize(
+    ("script", "loss"),
+    [
+        ("rm data/raw/1.jpg", "data/raw/1.jpg, which was not saved"),
+        (": > data/labels", "data/labels, which was not saved"),
+        ("rm -r data/*", "and 5 more, which were not saved"),
+        ("mv data/raw data/old; echo dog >> data/labels; rm data/run.log", ""),
+    ],
+)
+def test_a_loss_inside_a_left_out_folder(snapshots: SmallSnapshots, lab: Path, script: str, loss: str) -> None:
+    """A script that deletes or empties unsaved data is reported once. Moving and appending are no loss."""
+    write_images(lab / "data/raw")
+    write_files(lab, {"data/run.log": "started"})
+    snapshots.settle(lab)
+    reports = []
+    for command in (script, "true"):
+        snapshots.begin(lab, command="make")
+        subprocess.run(("sh", "-c", command), cwd=lab, check=True)
+        ended = snapshots.run(snapshots.requests.end("ada"))
+        if ended and ended.loss:
+            reports.append(ended.loss.what[-len(loss) :])
+
+    assert reports == ([loss] if loss else [])
+
+
+@pytest.mark.parametrize("command", ["mv data/new moved", "mkdir moved; mv data/new/*.jpg moved"])
+def test_files_moved_out_of_a_left_out_folder_stay(snapshots: SmallSnapshots, lab: Path, command: str) -> None:
+    """An undo does not take them for the agent's new files."""
+    write_images(lab / "data")
+    snapshots.settle(lab)
+    write_images(lab / "data/new", 1)
+    with snapshots.calling(lab, command=command):
+        subprocess.run(("sh", "-c", command), cwd=lab, check=True)
+
+    snapshots.undo("ada")
+
+    assert (lab / "moved/0.jpg").exists()
+
+
 def test_a_folder_outgrows_its_limit(snapshots: SmallSnapshots, lab: Path) -> None:
     """The command that fills a saved folder can be undone where it overwrote a file, and changes no other."""
     write_files(lab, {"data/untouched": "x"})
@@ -206,7 +246,8 @@ def test_a_folder_comes_back(snapshots: SmallSnapshots, lab: Path, way: str, mon
     snapshots.settle(lab)
 
     assert snapshots.is_saved(lab / "data/labels")
-    assert snapshots.list_changed() <= {".gitignore"}
+    deleted = {f"{number}.jpg" for number in range(5) if way == "shrinks"}
+    assert snapshots.list_changed() - {".gitignore"} == deleted
 
 
 def test_sources_inside_ignored_folders_stay_saved(snapshots: SmallSnapshots, lab: Path) -> None:

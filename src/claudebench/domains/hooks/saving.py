@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.guard.model import ALLOW
 from claudebench.undo.gaps import MissCause
-from claudebench.undo.model import CallSnapshot, CallStart
+from claudebench.undo.model import CallSnapshot, CallStart, list_discards
 from claudebench.undo.snapshots import SWITCHED_OFF
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class CallSaving:
             summary=(summary.get("command") or " ".join((call.tool, *paths)))[:SUMMARY_MAX],
             files=writes.files,
             directories=writes.directories,
-            discarded=effects.discarded,
+            discarded=list_discards(effects),
             runs_git=writes.runs_git,
             written_globs=written_globs,
             edited_globs=writes.edited_globs,
@@ -137,7 +137,9 @@ class CallSaving:
         reasons = self.effects.discard_reasons  # the guard's objections that a snapshot resolves, or None
         is_at_stake = reasons is not None  # without a look at the disk, the rules decide
         can_inspect = self.is_local and self.snapshot.is_in_checkout
-        if can_inspect and self.effects.destroyed and (reasons or problem):
+        if self.snapshot.deletes_unsaved_data:
+            is_at_stake = True
+        elif can_inspect and self.effects.destroyed and (reasons or problem):
             if problem != SWITCHED_OFF:
                 is_at_stake = True  # assumed if the inspection fails
             with suppress(Exception):  # too slow, or a damaged repository, which raises any error
@@ -147,7 +149,9 @@ class CallSaving:
             if decision.decision == "ask":
                 return replace(decision, reason=f"{cause} {decision.reason}")
             reason = f"{cause} it can discard uncommitted work."
-            if not self.worktree:  # both fail in a sandbox
+            if self.snapshot.deletes_unsaved_data:
+                reason = f"{cause} git has no copy of it."
+            elif not self.worktree:  # both fail in a sandbox
                 reason += " Commit or stash that work first."
             return replace(decision, decision="ask", reason=reason, rule_id="not-undoable", severity="high")
         if problem or is_at_stake or not reasons or decision.modified is not None:
