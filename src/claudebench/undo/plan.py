@@ -14,6 +14,7 @@ import os
 import stat
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from textwrap import shorten
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -287,6 +288,7 @@ class UndoPlanner:
         `risk` is a reason to skip the path unless the user named it, or ''.
         """
         current = self._find_current_version(path)
+        risk = risk or self._find_hidden_work(changes, current)
         step = FileStep("restore", path, current, target=current, changes=changes)
         self._compute_target(step)
         if step.action == "skip":
@@ -328,6 +330,16 @@ class UndoPlanner:
         self.agents |= agents
         step.detail = f"also reverts the formatting by {' and '.join(sorted(agents))}"
         return step
+
+    def _find_hidden_work(self, changes: list[SavedChange], current: FileVersion) -> str:
+        """Return a risk if two changes only seem to follow each other, because all unsaved versions look equal."""
+        if current == ABSENT:
+            return ""
+        query = f"{_HAS_LATER_CHANGE} AND id < ?"
+        for later, earlier in pairwise(changes):
+            if later.old.content == UNSAVED and self._journal.read_value(query, later.path, earlier.id, later.id):
+                return "somebody else changed it while it was not saved"
+        return ""
 
     def _compute_target(self, step: FileStep) -> None:
         """Revert the step's changes one by one in `step.target`, which starts as the file's current version.
@@ -564,16 +576,22 @@ class UndoPlanner:
 
 
 def _find_possible_renames(changes: list[SavedChange], is_unsaved: Callable[[FileVersion], bool]) -> dict[bytes, str]:
-    """Return the paths that one call created if it also deleted something unsaved, each with a reason to skip.
+    """Return the paths that one call wrote if it also deleted something unsaved, each with a reason to skip.
 
     The call may have renamed the unsaved file. Removing the new path would then destroy the only copy.
     """
     file_changes = [change for change in changes if not change.is_history]
-    created_paths = [change.path for change in file_changes if change.old == ABSENT]
+    lost_paths = [change.path for change in file_changes if change.new == ABSENT and is_unsaved(change.old)]
+    if not lost_paths:
+        return {}
+    lost_names = set(map(os.path.basename, lost_paths))
+    risks = {}
     for change in file_changes:
-        if change.new == ABSENT and is_unsaved(change.old):
-            return dict.fromkeys(created_paths, f"may be {_display_name(change.path)} under another name")
-    return {}
+        if change.new != ABSENT and os.path.basename(change.path) in lost_names:  # a move can also replace a file
+            risks[change.path] = "may have been moved here, and cannot be moved back"
+        elif change.old == ABSENT:
+            risks[change.path] = f"may be {_display_name(lost_paths[0])} under another name"
+    return risks
 
 
 def _find_other_repositories(changes: list[SavedChange], roots: set[bytes]) -> tuple[bytes, ...]:

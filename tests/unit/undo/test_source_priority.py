@@ -201,18 +201,33 @@ def test_a_loss_inside_a_left_out_folder(snapshots: SmallSnapshots, lab: Path, s
     assert reports == ([loss] if loss else [])
 
 
-@pytest.mark.parametrize("command", ["mv data/new moved", "mkdir moved; mv data/new/*.jpg moved"])
+@pytest.mark.parametrize("command", ["mv data/new moved", "mv data/new/*.jpg photos"])
 def test_files_moved_out_of_a_left_out_folder_stay(snapshots: SmallSnapshots, lab: Path, command: str) -> None:
     """An undo does not take them for the agent's new files."""
     write_images(lab / "data")
     snapshots.settle(lab)
-    write_images(lab / "data/new", 1)
+    write_files(lab, {"data/new/0.jpg": "the only copy", "photos/0.jpg": "replaced"})
     with snapshots.calling(lab, command=command):
         subprocess.run(("sh", "-c", command), cwd=lab, check=True)
 
     snapshots.undo("ada")
 
-    assert (lab / "moved/0.jpg").exists()
+    assert b"the only copy" in [file.read_bytes() for file in lab.glob("*/0.jpg")]
+
+
+def test_a_save_between_two_unsaved_versions_stays(snapshots: SmallSnapshots, lab: Path) -> None:
+    """The user's edit while the snapshots were full is not reverted with the agent's edits around it."""
+    with snapshots.command(lab, names="train.py"):
+        snapshots.journal.limits = UndoLimits(days=7, bytes=1)
+        write_files(lab, {"train.py": "agent"})
+    write_files(lab, {"train.py": "agent, user"})
+    with snapshots.command(lab, names="train.py"):
+        snapshots.journal.limits = LIMITS
+        write_files(lab, {"train.py": "agent, user, agent"})
+
+    snapshots.undo("ada")
+
+    assert "user" in (lab / "train.py").read_text()
 
 
 def test_a_folder_outgrows_its_limit(snapshots: SmallSnapshots, lab: Path) -> None:
