@@ -30,8 +30,11 @@ TIME_MAX_MS = 2**53
 COUNT_MAX = 10**9
 TEXT_MAX = 200  # characters
 LISTED_MAX = 5_000  # folder entries in one search for transcripts
+LISTED_PER_FOLDER_MAX = 2_500  # so that a folder of tool results cannot use up the search
 FOLDERS_MAX = 200
 MISSING = "its transcript was not found"
+MODE_SEPARATOR = "+"
+PRICED_MODES = ("fast", "ultrafast", "priority", "flex")
 
 
 class ModelRequest(NamedTuple):
@@ -92,7 +95,7 @@ def walk_transcripts(folder: str) -> Iterator[str]:
             return
         entries = []
         with suppress(OSError, ValueError), os.scandir(pending.pop()) as listing:
-            entries = list(islice(listing, entries_left))
+            entries = list(islice(listing, min(entries_left, LISTED_PER_FOLDER_MAX)))
             pending += sorted((entry.path for entry in entries if entry.is_dir(follow_symlinks=False)), key=_changed_at)
         entries_left -= len(entries)
         yield from (entry.path for entry in entries if entry.name.endswith(".jsonl"))
@@ -108,6 +111,11 @@ def _changed_at(path: str) -> int:
         return os.lstat(path).st_mtime_ns
     except OSError:  # deleted since it was listed
         return 0
+
+
+def add_mode(model: str, mode: object) -> str:
+    """Return a model's name with its speed or service tier, if that has its own price: `claude-opus-5+fast`."""
+    return f"{model}{MODE_SEPARATOR}{mode}" if mode in PRICED_MODES else model
 
 
 def to_ms(timestamp: str) -> int:

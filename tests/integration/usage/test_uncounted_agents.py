@@ -20,7 +20,7 @@ from tests.support.timeouts import PATIENT_BUDGETS
 
 from claudebench.agents.transcripts import MISSING
 from claudebench.amounts import UNCOUNTED_PROGRAM
-from claudebench.domains.usage.overdue import CALLS_MAX, SUBAGENT_CALLS_MAX
+from claudebench.domains.usage.overdue import CALLS_AFTER_COUNT_MAX, CALLS_MAX, SUBAGENT_CALLS_MAX
 from claudebench.domains.usage.uncounted import NO_COUNTS, NO_HOOKS, NOT_REPORTED, REMOTE, SUBAGENTS
 from claudebench.testing import Server, eventually, serve
 
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def uncounting_server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Server]:
-    """The server of this file."""
-    env = {"CLAUDEBENCH_PRICES": "m=1/1"} | PATIENT_BUDGETS
+    """The server of this file. Only one of its processes receives hooks, and every command must reach that one."""
+    env = {"CLAUDEBENCH_PRICES": "m=1/1", "CLAUDEBENCH_PROCESSES": "4"} | PATIENT_BUDGETS
     async with serve(tmp_path_factory.mktemp("uncounted") / "data", env=env) as running:
         yield running
 
@@ -112,6 +112,18 @@ async def test_work_without_counts_is_reported_until_they_arrive(team: Team, tmp
     assert not {NO_COUNTS, MISSING}.intersection((await list_reasons(team)).values())
     await team.operator.call("budget.set", day="none")
     assert await list_reasons(team) == {}
+
+
+async def test_counts_that_stop_during_a_turn_are_reported(team: Team, tmp_path: Path) -> None:
+    """One counted request does not cover the rest of a long turn."""
+    agent = CountedAgent(team.agents, team.workspace, tmp_path)
+    agent.write(agent.line("a"))
+    await agent.hook()
+    await agent.rows(total=245)
+
+    await call_tools(agent, CALLS_AFTER_COUNT_MAX)
+
+    assert list((await eventually(partial(list_reasons, team))).values()) == [NO_COUNTS]
 
 
 async def test_a_missing_price_matters_under_a_dollar_budget(team: Team, tmp_path: Path) -> None:

@@ -1,11 +1,14 @@
-"""The counts in the transcripts of Codex, Gemini and Copilot."""
+"""The counts in the transcripts of Claude Code, Codex, Gemini and Copilot."""
 
 from __future__ import annotations
 
 import json
+import os
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+import pytest
+
+from claudebench.agents.transcripts import LISTED_MAX, MISSING, Transcript, find_reader
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -39,6 +42,47 @@ def codex_request(thread: str, total: int) -> dict[str, Any]:
     ids = {"session_id": "main", "thread_id": thread, "turn_id": f"of-{thread}", "response_id": "r", "model": "m"}
     payload = {**ids, "usage": usage | {"reasoning_output_tokens": 4}, "thread_token_usage": {"total_tokens": total}}
     return {**TIME, "type": "token_usage_record", "payload": payload}
+
+
+def claude_block(speed: str = "standard", **fields: object) -> dict[str, Any]:
+    """Return a line of Claude Code from a gateway that gives each reply the same id."""
+    message = {"id": "same", "model": "m", "usage": {"input_tokens": 10, "output_tokens": 9, "speed": speed}}
+    return {**TIME, "type": "assistant", "message": message, **fields}
+
+
+@pytest.mark.parametrize("field", ["requestRef", "requestId", "uuid"])
+def test_replies_with_one_id_count_separately(tmp_path: Path, field: str) -> None:
+    """Each reply counts once, however many blocks it has (ccusage/ccusage#1635)."""
+    blocks = [claude_block(apiBlockIndex=index) | {field: reply} for reply in "abc" for index in (0, 1)]
+
+    (report,) = read("claude-code", transcript_path=write(tmp_path / "main.jsonl", *blocks))
+
+    assert [request["id"] for request in report["requests"]] == ["same", "b", "c"]
+
+
+def test_a_large_folder_hides_no_subagent(tmp_path: Path) -> None:
+    """The agent of a workflow is found beside a newer folder with thousands of files."""
+    main = write(tmp_path / "main.jsonl", claude_block())
+    write(tmp_path / "main/subagents/workflows/w/agent-a.jsonl", claude_block(agentId="a"))
+    os.utime(tmp_path / "main/subagents", (0, 0))
+    result = write(tmp_path / "main/tool-results/result")
+    for number in range(LISTED_MAX):
+        os.link(result, f"{result}-{number}")
+
+    assert count("claude-code", transcript_path=main, agent_id="a") == [(10, 0, 0, 9, ""), (10, 0, 0, 9, "a")]
+
+
+def test_a_fast_request_names_its_mode(tmp_path: Path) -> None:
+    """The mode is part of the model's name for as long as it is switched on (ccusage/ccusage#1704)."""
+    on, off = ({"type": "event_msg", "payload": {"thread_settings": {"service_tier": tier}}} for tier in ("fast", None))
+    lines = {
+        "codex": (on, codex_request("main", 109), off, codex_request("main", 218)),
+        "claude-code": (claude_block("fast", requestId="a"), claude_block(requestId="b")),
+    }
+    for agent, records in lines.items():
+        (report,) = read(agent, transcript_path=write(tmp_path / "main.jsonl", *records))
+
+        assert [request["model"] for request in report["requests"]] == ["m+fast", "m"]
 
 
 def test_codex_counts_requests_not_totals(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from claudebench.agents.transcripts import ModelRequest, list_newest, to_ms, walk_transcripts
+from claudebench.agents.transcripts import TEXT_MAX, ModelRequest, add_mode, list_newest, to_ms, walk_transcripts
 
 MARKERS = (b'"usage"',)
 READ_AT_END = 150  # transcripts of subagents
@@ -47,22 +47,23 @@ def _find_subagent(folder: str, name: str) -> list[str]:
     return [usual, *list_newest(others, READ_IF_UNNAMED)]
 
 
-def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
+def parse(record: Any, state: dict[str, Any]) -> list[ModelRequest]:
     """Return the model requests in one line of a transcript."""
     if record["type"] == "progress":  # earlier versions copy the replies of a subagent into the file of its parent
         record = record["data"]["message"] | {"agentId": record["data"].get("agentId")}
     message = record["message"]
     if record["type"] != "assistant" or message["model"] == "<synthetic>":  # such as the text of an error
         return []
-    usage_by_id = {message["id"]: message["usage"]}
+    reply_id = _identify_reply(record, state)
+    usage_by_id = {reply_id: message["usage"]}
     for number, step in enumerate(message["usage"].get("iterations") or ()):
         if step.get("type") == "advisor_message":  # a request to a second model, which the sums leave out
-            usage_by_id[f"{message['id']}:{number}"] = step
+            usage_by_id[f"{reply_id}:{number}"] = step
     return [
         ModelRequest(
             request_id,
             to_ms(record["timestamp"]),
-            usage.get("model") or message["model"],
+            add_mode(usage.get("model") or message["model"], usage.get("speed")),
             input=usage.get("input_tokens"),
             cache_read=usage.get("cache_read_input_tokens") or 0,
             cache_write=usage.get("cache_creation_input_tokens") or 0,
@@ -72,3 +73,16 @@ def parse(record: Any, _state: dict[str, Any]) -> list[ModelRequest]:
         )
         for request_id, usage in usage_by_id.items()
     ]
+
+
+def _identify_reply(record: Any, state: dict[str, Any]) -> str:
+    """Return the message's id. Some gateways give every reply the same one, so a repetition gets its request's id."""
+    message_id: str = record["message"]["id"][:TEXT_MAX]
+    if record.get("apiBlockIndex") == 0:  # older versions mark a gateway's new reply only in this way
+        state["first_block"] = str(record.get("uuid"))[:TEXT_MAX]
+    request_id = str(record.get("requestRef") or record.get("requestId") or state.get("first_block", ""))[:TEXT_MAX]
+    if message_id != state.get("message"):
+        state["message"] = message_id
+        state["first_request"] = request_id
+    is_repetition = request_id and request_id != state["first_request"]
+    return request_id if is_repetition else message_id

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.transcripts import TEXT_MAX, ModelRequest, SubscriptionLimit, to_ms
+from claudebench.agents.transcripts import TEXT_MAX, ModelRequest, SubscriptionLimit, add_mode, to_ms
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-MARKERS = (b'"token_usage_record"', b'"turn_context"', b'"used_percent"')
+MARKERS = (b'"token_usage_record"', b'"turn_context"', b'"thread_settings"', b'"used_percent"')
 UNKNOWN_MODEL = "unknown"  # it has no price, but its tokens count
 
 
@@ -28,6 +28,9 @@ def parse(record: Any, state: dict[str, Any]) -> Iterator[ModelRequest | Subscri
     if record["type"] == "turn_context":  # version 0.172 and older name the model only here
         state["model"] = str(payload["model"])[:TEXT_MAX]
         return
+    if "thread_settings" in payload:
+        state["mode"] = str(payload["thread_settings"].get("service_tier"))[:TEXT_MAX]
+        return
     if record["type"] == "token_usage_record":
         usage = payload["usage"]
         thread = payload["thread_id"]
@@ -37,7 +40,7 @@ def parse(record: Any, state: dict[str, Any]) -> Iterator[ModelRequest | Subscri
             # `response_id` is whatever the provider sends, and need not be unique.
             id=f"{payload['turn_id']}:{payload['thread_token_usage']['total_tokens']}",
             at_ms=to_ms(record["timestamp"]),
-            model=payload.get("model") or state.get("model", UNKNOWN_MODEL),
+            model=add_mode(payload.get("model") or state.get("model", UNKNOWN_MODEL), state.get("mode")),
             input=usage["input_tokens"] - read - written,
             cache_read=read,
             cache_write=written,

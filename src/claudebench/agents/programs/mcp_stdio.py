@@ -32,6 +32,7 @@ from claudebench.agents.programs.light_http import (
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.agents.programs.outage import CALL_EVENTS, TOO_LARGE, Outage
 from claudebench.agents.programs.server_start import ServerStarter
+from claudebench.agents.programs.transcript_watch import USAGE_EVENT, TranscriptWatch
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -84,10 +85,16 @@ class StdioServer:
         self._abort_by_request: dict[str, Callable[[], None] | None] = {}
         self._headers = {**session_headers(agent), **workspace_header(url, token_file)}
         self._starter = ServerStarter(data_dir)
+        self._watch = TranscriptWatch(lambda event: self._decide(event, trace={}, request_id=USAGE_EVENT))
 
     def keep_server_running(self) -> None:
         """Start a thread that restarts the user's ClaudeBench server whenever it exits."""
         start_new_thread(self._starter.keep_running, (self._url,))
+
+    def watch_transcript(self) -> None:
+        """For Codex, start a thread that reports the model requests between its hooks."""
+        if self._agent == "codex":
+            start_new_thread(self._watch.run, ())
 
     def answer(self, line: bytes) -> bytes:
         """Return the reply to a message, or nothing for a notification."""
@@ -107,7 +114,9 @@ class StdioServer:
             elif name and not self._agent:
                 self._headers["claudebench-agent"] = name
             if message["method"] == "tools/call" and params.get("name") == HOOK_TOOL:
-                decision = self._decide(_read_event(params), _trace_header(params), str(message["id"]))
+                event = _read_event(params)
+                self._watch.note_hook(event)
+                decision = self._decide(event, _trace_header(params), str(message["id"]))
                 return _result(message, _text(decision))
             reply = self._forward(message, params, line)
             is_codex_handshake = self._agent == "codex" and message["method"] in HANDSHAKES
@@ -397,6 +406,7 @@ def main(arguments: list[str]) -> None:
         signal(SIGINT, SIG_IGN)
     server = StdioServer(options["--agent"], options["--url"], options["--token-file"], options["--data-dir"])
     server.keep_server_running()
+    server.watch_transcript()
     try:
         serve(server, sys.stdin.buffer, sys.stdout.buffer)
     finally:  # a normal exit waits for the thread that first imported `threading`, and the starter's thread never ends

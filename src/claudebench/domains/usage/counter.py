@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.agents.programs.transcript_watch import USAGE_EVENT
 from claudebench.agents.transcripts import MISSING, TEXT_MAX, Transcript, find_reader
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.throttled_log import ThrottledLog
@@ -40,6 +41,7 @@ SESSIONS_MAX = 2_000
 FILES_MAX = 200  # transcripts per session
 REPORTS_MAX = 200  # queued reports per session
 PATH_MAX = 4096
+POLLS_MIN = 4  # fewer usage events in a row can all belong to one slow reply
 FINISH_WITHIN_S = 8.0  # includes the first lookup of a price, on a busy machine
 TOKEN_FIELDS = ("input", "cacheRead", "cacheWrite", "output")
 INVALID = {"unknown": "it has reported counts of an unknown form"}
@@ -68,6 +70,7 @@ class CountedSession:
     unknown_reason: str = NOT_REPORTED  # the best explanation, should a count become overdue
     read_at_s: float = 0  # counts that the agent wrote before this monotonic time are queued or stored
     needs_hook: bool = False  # its hooks read its transcripts, so no count can arrive before the next hook
+    polls: int = 0  # how often its transcript has grown since its last hook
     counting: asyncio.Task[None] | None = None
     reread_timer: asyncio.TimerHandle | None = None
 
@@ -113,7 +116,7 @@ class UsageCounter:
 
     def __init__(
         self,
-        dispatch: Callable[[str, bytes, Caller], Awaitable[object]],
+        dispatch: Callable[[str, bytes, Caller], Awaitable[Any]],
         uncounted: UncountedAgents,
         timeouts: Timeouts = DEFAULT_TIMEOUTS,
     ) -> None:
@@ -140,10 +143,9 @@ class UsageCounter:
         if not has_source and not self.uncounted.has_budget:  # under a budget, the lack of a source is reported
             return None
         session_id = caller.metadata.session_id
-        if not session_id:  # without it, different members' sessions would be mixed up
-            return None
         is_setup_check = caller.workspace == CHECK_WORKSPACE  # its scripted model costs nothing
-        if is_setup_check or not caller.identity.has_right("work"):
+        # Without an id, different members' sessions would be mixed up.
+        if not session_id or is_setup_check or not caller.identity.has_right("work"):
             return None
 
         # The sessions form an LRU cache: a used entry moves to the end, and the first entry is evicted.
@@ -165,7 +167,29 @@ class UsageCounter:
         session.expect_counts(event, call.command)  # only now, because a prompt carries the previous turn's counts
         if reader and paths:
             session.queue_transcripts(paths, reader)
+        if session.polls or (reader and call.params.get("event") == USAGE_EVENT):
+            self._update_polls(session, call)
         return session
+
+    def _update_polls(self, session: CountedSession, call: HookCall) -> None:
+        if call.params.get("event") == USAGE_EVENT:
+            session.polls += 1
+            return
+        session.polls = 0
+        if entry := self.uncounted.find_entry(session.caller):
+            entry.polls_over_budget = False
+
+    async def check_polling(self, session: CountedSession) -> None:
+        """Record whether a session exceeds a budget while it runs no hook that could stop it."""
+        entry = self.uncounted.find_entry(session.caller)
+        if not entry or session.polls < POLLS_MIN or not self.uncounted.has_budget:
+            return
+        if session.params["workerTask"]:  # its worker stops the process
+            return
+        params = msgspec.json.encode({"taskId": entry.owner.task or None})
+        inner_caller = msgspec.structs.replace(session.caller, transport="")
+        check, *_ = await self._dispatch("budget.check", params, inner_caller)
+        entry.polls_over_budget = bool(check.reached and session.polls)  # a hook can have arrived meanwhile
 
     def start(self, session: CountedSession) -> None:
         """Count a session's queued usage in the background, and read its transcripts again after a pause."""

@@ -13,6 +13,7 @@ CALLS_MAX = 3  # tool calls in a turn without a counted request
 # These agents can report a request after its tool calls have run, and one request can have many.
 CALLS_MAX_BY_AGENT = {"codex": 10, "copilot": 10, "opencode": 30}
 SUBAGENT_CALLS_MAX = 10  # agents also run short internal subagents, which have no transcript
+CALLS_AFTER_COUNT_MAX = 50  # more than one request has, because its calls can all follow its count
 SUBAGENTS_MAX = 200
 
 
@@ -21,8 +22,18 @@ class WatchedTurn:
     """One turn of a session, or the whole run of a subagent."""
 
     calls: int = 0
+    calls_since_count: int = 0
     is_counted: bool = False
     due_s: float | None = None  # the monotonic time by which a request must be counted
+
+    def note_call(self, calls_max: int, now_s: float) -> None:
+        """Record a tool call. A count is expected from the turn's call number `calls_max` on."""
+        self.calls += 1
+        self.calls_since_count += 1
+        if self.calls_since_count >= CALLS_AFTER_COUNT_MAX:
+            self.is_counted = False  # a turn can last for hours, and its counts can stop at any time
+        if self.calls >= calls_max:
+            self.expect_count(now_s)
 
     def expect_count(self, now_s: float) -> None:
         if not self.is_counted and self.due_s is None:
@@ -30,6 +41,7 @@ class WatchedTurn:
 
     def mark_counted(self) -> None:
         self.is_counted = True
+        self.calls_since_count = 0
         self.due_s = None
 
     def take_overdue(self, read_at_s: float) -> bool:
@@ -59,9 +71,7 @@ class ExpectedCounts:
             # Each turn is judged anew, because a session can be resumed by a version with another format.
             self.turn = WatchedTurn(due_s=self.turn.due_s)
         elif command == "hook.pre_tool":
-            self.turn.calls += 1
-            if self.turn.calls >= CALLS_MAX_BY_AGENT.get(self.agent, CALLS_MAX):
-                self.turn.expect_count(now_s)
+            self.turn.note_call(CALLS_MAX_BY_AGENT.get(self.agent, CALLS_MAX), now_s)
         elif command == "hook.stop" and (self.turn.calls or not self.was_ever_counted):
             self.turn.expect_count(now_s)
 
@@ -71,9 +81,7 @@ class ExpectedCounts:
         if len(self.subagents) > SUBAGENTS_MAX:
             del self.subagents[next(iter(self.subagents))]
         if command == "hook.pre_tool":
-            turn.calls += 1
-            if turn.calls >= CALLS_MAX_BY_AGENT.get(self.agent, SUBAGENT_CALLS_MAX):
-                turn.expect_count(now_s)
+            turn.note_call(CALLS_MAX_BY_AGENT.get(self.agent, SUBAGENT_CALLS_MAX), now_s)
 
     def note_counts(self, turn: WatchedTurn, *, of_subagent: bool) -> None:
         """Record that requests were counted, which had been found during `turn`."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 
+from claudebench.agents.transcripts import MODE_SEPARATOR
 from claudebench.core.threads import ThreadedFunction
 
 if TYPE_CHECKING:
@@ -59,8 +60,9 @@ class Prices:
 
     async def _find_tiers(self, model: str) -> Tiers:
         """Return a model's configured prices, or else look them up. Concurrent callers share one lookup."""
-        if model in self._configured:
-            return self._configured[model]
+        without_mode, _, _ = model.partition(MODE_SEPARATOR)
+        if configured := self._configured.get(model) or self._configured.get(without_mode):
+            return configured
         if model not in self._lookups:
             if len(self._lookups) >= MODELS_MAX:
                 return []
@@ -90,13 +92,14 @@ def _run_lookup(model: str) -> Tiers:
         return []
 
 
-def _read_library_tiers(model: str) -> Tiers:
+def _read_library_tiers(model: str, mode: str) -> Tiers:
     """Return the prices that genai-prices lists for a model. A missing cache price defaults to the input price."""
     from genai_prices import Usage, calc_price, types  # noqa: PLC0415 - without `UpdatePrices` it uses no network
 
+    context = {"speed": mode, "service_tier": mode} if mode else None  # Anthropic's and OpenAI's name for a mode
     for provider in (None, "aws", "openrouter"):  # the maker of the model, then resellers with other names for it
         with suppress(LookupError):
-            listed = calc_price(Usage(), model, provider_id=provider).model_price
+            listed = calc_price(Usage(), model, provider_id=provider, price_context=context).model_price
             read = listed.cache_read_mtok or listed.input_mtok
             write = listed.cache_write_mtok or listed.input_mtok
             prices = (listed.input_mtok, listed.output_mtok, read, write, listed.cache_write_1h_mtok or write)
@@ -123,8 +126,9 @@ def _list_versions(model: str) -> list[str]:
 
 def _find_closest_tiers(model: str) -> Tiers:
     """Return the prices of a model, or of its latest listed predecessor if the library does not list it yet."""
-    for version in _list_versions(model):
-        if tiers := _read_library_tiers(version):
+    name, _, mode = model.partition(MODE_SEPARATOR)
+    for version in _list_versions(name):
+        if tiers := _read_library_tiers(version, mode):
             return tiers
     return []
 

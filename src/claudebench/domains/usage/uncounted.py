@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from claudebench.core.cluster.halts import Halts
+    from claudebench.core.rpc.context import Caller
     from claudebench.domains.sessions.model import SessionInfo
 
 REMOTE = "it runs on another machine, which has reported no counts"
@@ -30,6 +31,7 @@ NOT_REPORTED = "it works, but has reported no counts"
 SUBAGENTS = "the requests of a subagent were not found"
 NO_HOOKS = "it sends no hooks"
 NO_HOOK_YET = "it has sent no hook yet"
+POLLING = "it keeps polling a running command, which no hook can deny"
 NOTHING_COUNTED = (MISSING, REMOTE, NO_COUNTS, NOT_REPORTED)
 """Reasons for unknown usage that become obsolete once one of the session's requests has been counted."""
 PROVIDER_LIMIT = "set a spending limit at its model provider"
@@ -37,6 +39,7 @@ UPDATE = "update the agent and claudebench, then run claudebench doctor"
 REMEDIES = {
     MISSING: "let it save its session, without --ephemeral or --no-session-persistence",
     REMOTE: "run claudebench join there with the server's own address, instead of init --project or a tunnel",
+    POLLING: "interrupt it in its terminal",
     UNCOUNTED_PROGRAM: f"if it uses a model, choose an agent with --agent or {PROVIDER_LIMIT}",
 }
 ENTRIES_MAX = 2_000
@@ -51,6 +54,7 @@ class UncountedAgent:
     reported_s: float = 0
     reason: str = ""  # why its requests are not counted
     unpriced_model: str = ""
+    polls_over_budget: bool = False
     is_mcp_only: bool = False  # it has called an MCP tool, and has sent no usage report
     run_budget: str = ""  # the `--budget` of the worker that runs it
     announced: str = ""  # the last notice for its own terminal
@@ -67,6 +71,9 @@ class UncountedAgents:
     @property
     def has_budget(self) -> bool:
         return bool(self.halts.budgets)
+
+    def find_entry(self, caller: Caller) -> UncountedAgent | None:
+        return self._entries.get((caller.workspace, caller.metadata.instance_id))
 
     def note_unknown(self, owner: UsageKey) -> None:
         """Record that requests are missing, for the reason `owner.unknown`."""
@@ -145,11 +152,11 @@ class UncountedAgents:
 
     def _describe(self, entry: UncountedAgent, *, is_expected: bool = False) -> ProtectionGap | None:
         """Return an entry's gap, or None if every budget that applies to it works."""
-        if not entry.reason and not entry.unpriced_model:
+        reason = POLLING if entry.polls_over_budget else entry.reason
+        if not reason and not entry.unpriced_model:
             return None
         budgets = self._list_budgets(entry.owner.member, entry.run_budget)
-        if entry.reason and budgets:
-            reason = entry.reason
+        if reason and budgets:
             remedy = REMEDIES.get(reason, UPDATE)
         elif any(budget.is_dollars for budget in budgets):
             reason = f"the model {entry.unpriced_model} has no price"

@@ -15,13 +15,14 @@ import msgspec
 
 from claudebench.agents.adapter import HookSender
 from claudebench.agents.claude_code import adapter as claude_code
+from claudebench.agents.programs.transcript_watch import USAGE_EVENT
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.domains.sessions.activity import is_own_tool
 from claudebench.domains.sessions.processes import is_headless
-from claudebench.domains.usage.counter import EVENT_FIELD
+from claudebench.domains.usage.counter import EVENT_FIELD, CountedSession
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
 from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.transports.headers import read_clues, read_wait_s, read_worker_task
@@ -39,7 +40,6 @@ ADAPTERS: dict[str, Adapter] = {name: import_module(f"{agent.package}.adapter") 
 BEGINNINGS = frozenset({"hook.session_start", "hook.user_prompt", "hook.pre_tool"})
 """Commands that only a running session sends. All others can arrive after its end."""
 WITH_WORKER_TASK = frozenset({"hook.session_start", "hook.pre_tool", "hook.permission_request"})
-USAGE_EVENT = "Usage"  # only carries requests to models
 # The sender repeats its token counts until a reply confirms them in this field. A reply waits CONFIRM_S for that.
 CONFIRM_FIELD = "claudebench_confirm"
 CONFIRM_S = 0.25
@@ -143,9 +143,9 @@ async def _decide(
     metadata = envelope.Metadata(instance_id=session.instance_id, session_id=session.session_id)
     caller = Caller(session.workspace, access.identity, metadata, "hooks", access.address, access.connection)
     counted = access.usage.note(event, call, caller)  # the session whose tokens need counting, or None
+    if call.params.get("event") == USAGE_EVENT:
+        return await _answer_usage(event, counted, access) if counted else {}
     try:
-        if call.params.get("event") == USAGE_EVENT:
-            return {}
         result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
     finally:
         if counted:
@@ -157,9 +157,21 @@ async def _decide(
     take_notice = partial(access.usage.uncounted.take_notice, session.workspace, session.instance_id)
     reply = _answer_with_budget_notice(adapter, event, call, outcome, take_notice)
     if CONFIRM_FIELD in event:
-        has_counts = bool(event.get(EVENT_FIELD))
-        return reply | {CONFIRM_FIELD: not has_counts or await access.usage.wait(session.session_id, CONFIRM_S)}
+        return reply | await _confirm_counts(event, session.session_id, access)
     return reply
+
+
+async def _answer_usage(event: Json, counted: CountedSession, access: CallerAccess) -> Json:
+    """Return the reply to a usage event, which runs no hook command."""
+    access.usage.start(counted)
+    await access.usage.check_polling(counted)
+    return await _confirm_counts(event, counted.caller.metadata.session_id, access) if CONFIRM_FIELD in event else {}
+
+
+async def _confirm_counts(event: Json, session_id: str, access: CallerAccess) -> Json:
+    """Return the reply's field that states whether the event's counts are stored."""
+    has_counts = bool(event.get(EVENT_FIELD))
+    return {CONFIRM_FIELD: not has_counts or await access.usage.wait(session_id, CONFIRM_S)}
 
 
 def _answer_with_budget_notice(

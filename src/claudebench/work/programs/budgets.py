@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from contextlib import suppress
+from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 POLL_S = 0.5  # much less than the time for which the server holds back a denial
 TASKS_MAX = 1_000  # task ids in one call of `usage.list`
+WRAP_UP_REQUESTS = 5  # over a budget, for an agent whose calls are not denied
 COUNTS = ("requests", "total", "microdollars", "unpriced")
 
 
@@ -130,18 +132,27 @@ class WorkerBudgets:
         """Poll the budgets while a program runs. When one is used up, stop the program by expiring its time `limit`.
 
         For a budget of the server, this waits until a tool call is denied, so that the agent can still leave notes.
+        Some requests lead to no denial, as when Codex polls a command, so it waits for only a few.
         """
         began_s = monotonic()
         self._unfinished.add(job.id)
+        requests_max = inf
         while not self._is_run_budget_used_up():
             await asyncio.sleep(POLL_S)
             if self._run_budget:
                 await self.count(job.id)
-            if await self.find_reached(taskId=job.id):
-                within_ms = round((monotonic() - began_s) * 1000)
-                report = await self._call("agent.get_report", taskId=job.id, withinMs=within_ms)
-                if report.get("halted"):
-                    break
+            if not await self.find_reached(taskId=job.id):
+                requests_max = inf  # the budget can have been raised
+                continue
+            within_ms = round((monotonic() - began_s) * 1000)
+            report = await self._call("agent.get_report", taskId=job.id, withinMs=within_ms)
+            if report.get("halted"):
+                break
+            await self.count(job.id)
+            requests = self._usage_by_task.get(job.id, Counter())["requests"]
+            requests_max = min(requests_max, requests + WRAP_UP_REQUESTS)
+            if requests >= requests_max:
+                break
         if not limit.expired():
             ending.is_over_budget = True
             limit.reschedule(0)

@@ -39,6 +39,13 @@ def test_a_new_version_has_the_price_of_an_earlier_one() -> None:
     assert prices._list_versions("gpt-6.2-sol") == ["gpt-6.2-sol", "gpt-6.1-sol", "gpt-6.0-sol"]
 
 
+async def test_a_fast_mode_has_its_own_price() -> None:
+    """The surcharges of both vendors apply, and a model's configured price also covers its modes."""
+    for model, mode in (("claude-opus-4-8", "fast"), ("gpt-5.4", "priority")):
+        assert prices._find_closest_tiers(f"{model}+{mode}")[0] > prices._find_closest_tiers(model)[0]
+    assert await Prices("m=0/1 m+fast=0/2").estimate([request("m+flex"), request("m+fast")]) == [1, 2]
+
+
 async def test_the_agent_comes_first_then_the_setting() -> None:
     """A cost from the agent precedes the setting, unless it is 0; a model that nobody lists has no cost."""
     setting = load(prices="gpt-5=2/30,\n a/b:1=2/30/0.5/4 free=0/0").prices
