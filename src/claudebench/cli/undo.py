@@ -23,8 +23,9 @@ if TYPE_CHECKING:
     from claudebench.client.generated.types import SavedCall, UndoPlan, UndoStep
 
 REPLY_WITHIN_S = 3_600.0  # the server may have to scan or write a whole checkout
+WRITING_ACTIONS = ("restore", "remove", "history", "merge")
 # Steps that need attention are printed last, next to the confirmation prompt.
-ACTION_ORDER = ("restore", "remove", "history", "merge", "skip", "unsure", "lost")
+ACTION_ORDER = (*WRITING_ACTIONS, "skip", "unsure", "lost")
 LINE_KINDS = {"d": "file", "@": "hunk", "+": "added", "-": "deleted"}  # by the first character of a diff line
 SUMMARY_MAX = 80  # characters
 FILE_NAME_MAX = 24  # characters; a longer name would widen the list
@@ -77,8 +78,7 @@ def apply(client: TerminalClient, target: str | None, only: tuple[Path, ...], ye
         )
 
     result = convert(reply, UndoPlan)
-    # The server reports a failed write as a `skip` that was not in the preview.
-    failed_steps = [step for step in result.steps if step.action == "skip" and step not in preview.steps]
+    failed_steps = _find_failures(preview, result)
     if json:
         output.print_json(reply)
     elif result.undo_id:
@@ -269,6 +269,13 @@ def _print_preview(plan: UndoPlan, target: str) -> None:
         output.print_note(f"Unsure files are kept. To revert one: claudebench undo {target} --only {path}")
     elif not plan.files:
         output.print_text("Nothing can be undone." if plan.steps else "Nothing is left to undo.")
+
+
+def _find_failures(preview: UndoPlan, result: UndoPlan) -> list[UndoStep]:
+    """Return the writes that have failed. The server reports each as a `skip` that was not in the preview."""
+    if all(step in result.steps for step in preview.steps if step.action in WRITING_ACTIONS):
+        return []  # the other rows can change at any moment, as when a running program opens its database
+    return [step for step in result.steps if step.action == "skip" and step not in preview.steps]
 
 
 def _print_result(undo_id: str, failed_steps: list[UndoStep], calls: list[SavedCall]) -> None:

@@ -273,7 +273,8 @@ class Journal:
         ignored_ids = ", ".join(map(str, ignored_calls))
         query = f"""SELECT agent, is_sure FROM changes
             JOIN authors ON change = changes.id JOIN calls ON call = calls.id
-            WHERE path = ? AND call NOT IN ({ignored_ids}) ORDER BY change DESC LIMIT 1"""
+            WHERE path = ? AND call NOT IN ({ignored_ids})
+            AND undone_by IS NULL AND (agent != '' OR summary NOT LIKE 'undo %') ORDER BY change DESC LIMIT 1"""
         agent, is_sure = self.run(query, (path,)).fetchone() or ("", False)
         return agent, bool(is_sure)
 

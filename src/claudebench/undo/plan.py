@@ -171,7 +171,9 @@ class UndoPlanner:
                     self._steps[path] = step
                     if step.action == "merge" and path in git_work.changed_paths:
                         step.detail = "keeps what git brought"
-                if work.absence:
+                if work.absence and step and step.action == "skip" and not work.risk:
+                    step.detail = work.absence  # the conflict only follows from the missing change
+                elif work.absence:
                     self._remarks.append(FileStep("skip", path, current, current, work.absence))
 
         database_logs = [path for path in changes_by_path if path.endswith(b"-wal")]

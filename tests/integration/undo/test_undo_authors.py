@@ -153,6 +153,28 @@ def test_a_save_is_not_blamed_on_a_bystander(snapshots: LocalSnapshots, shop: Pa
     assert [step.detail for step in snapshots.preview("ada").steps] == ["you or bob changed the same lines"]
 
 
+def test_an_undone_undo_keeps_the_author(snapshots: LocalSnapshots, shop: Path) -> None:
+    """A change that was undone and brought back is still described as its agent's."""
+    for agent in ("ada", "bob"):
+        with snapshots.calling(shop, agent):
+            run(shop, f"echo {agent} > run.sh")
+    snapshots.undo(snapshots.undo("bob").undo_id)
+
+    assert [step.detail for step in snapshots.preview("ada").steps] == ["bob changed the same lines"]
+
+
+def test_work_left_on_a_branch_blames_nobody(snapshots: LocalSnapshots, shop: Path) -> None:
+    """Edits that were committed to a new branch get one row, which mentions branches."""
+    commit = "git switch -qc away; git add new.py; git commit -qm new"
+    for command in ("echo a > new.py", "echo b > new.py", commit, "git switch -q -"):
+        with snapshots.calling(shop, command=command):
+            run(shop, command)
+
+    (step,) = [step for step in snapshots.preview("ada").steps if step.path == "new.py"]
+
+    assert "another branch" in step.detail
+
+
 def test_a_stash_beside_another_command_is_certain(snapshots: LocalSnapshots, shop: Path) -> None:
     """If only the `pop` were certain, the undo would remove the user's uncommitted lines."""
     before = read_tree(shop)

@@ -128,6 +128,20 @@ async def test_a_task_is_found_from_outside(ada: Developer, operator: RawClient,
     assert read_tree(shop) == before
 
 
+async def test_a_busy_file_is_no_failure(ada: Developer, shared: Server, shop: Path) -> None:
+    """The undo is complete although a program opens a kept file between the preview and the answer."""
+    async with ada.calling("Bash", {"command": "touch new.py; pytest"}):
+        write_files(shop, {"new.py": "", "server.log": "GET /\n"})
+    command = (sys.executable, "-m", "claudebench", "undo", ada.name)
+    variables = {**os.environ, "CLAUDEBENCH_URL": shared.url, "XDG_CONFIG_HOME": str(shop.parent / "config")}
+
+    async with open_terminal(command, variables, shop, columns=200, rows=40) as terminal:
+        await terminal.has_shown("Change 1 file")
+        with (shop / "server.log").open("a"):
+            terminal.type("y\nn\n")
+            await terminal.has_shown("Done")
+
+
 async def test_a_step_that_fails_is_reported(ada: Developer, shop: Path, undo: Undo) -> None:
     """The command names the file and exits with 1, and a repetition does the rest."""
     await ada.execute("rm src/auth.py run.sh")

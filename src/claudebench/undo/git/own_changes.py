@@ -241,7 +241,7 @@ class FileReplay:
                     name = placed.branch[:100].decode(errors="replace")
                     work.absence = f"was changed on {name}; switch to that branch and repeat the undo"
                 elif not work.absence:
-                    work.absence = f"no longer has the change of c-{change.call}; it was stashed or reverted"
+                    work.absence = f"lacks the change of c-{change.call}; it is stashed, reverted or on another branch"
                 continue
             work.changes.append(change)
             if reverted is not None and self._is_reverted(change):
