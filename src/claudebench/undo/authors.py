@@ -122,6 +122,18 @@ class RunningCall:
             return True
         return new == ABSENT and self.discards(path)
 
+    def has_moved_files_in(self) -> bool:
+        """Return whether the call has moved something from outside its checkouts, as `mv ~/Downloads/a.pdf .` does."""
+        # These name no temporary files, which are usually the agent's own.
+        named = {*self.start.files, *self.start.directories}
+        for glob in self.written_globs | self.edited_globs:
+            source = glob.removesuffix(b"/**")  # a path that is removed has this suffix
+            if source == glob or os.fsdecode(source) not in named or self.discards(source):
+                continue
+            if not os.path.lexists(source) and not any(is_within(source, root) for root in self.trees):
+                return True
+        return False
+
     def follows_own_edit(self, journal: Journal, change: SavedChange) -> bool:
         """Return whether the previous change of the same file was certainly made by this call's session."""
         agent, is_sure = journal.run(_PREVIOUS_AUTHOR, (change.path, change.id)).fetchone() or ("", False)

@@ -14,7 +14,7 @@ from claudebench.undo.model import WAIT_S, CheckoutProtection, LeftOutFolder
 from claudebench.undo.path_globs import PathGlobs
 from claudebench.undo.priorities.generated import can_be_rebuilt
 from claudebench.undo.restore import relative
-from claudebench.undo.versions import ABSENT, LEFT_OUT, UNSAVED
+from claudebench.undo.versions import ABSENT, UNSAVED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -143,25 +143,25 @@ class CheckoutCoverage:
         return False
 
     def sample_named(self, call: RunningCall) -> None:
-        """Add the files that a call's patterns match in left-out folders to the samples.
+        """Add the files that a call's patterns match in unsaved ignored folders to the samples.
 
         After `mv data/raw .`, an undo would otherwise see only new files, and remove the only copy.
         """
         samples = self._scanner.samples
         named: dict[bytes, list[DataFile]] = {}  # by folder
-        for folder, top, glob in islice(self._list_globs_in_left_out(call), SEARCHES_MAX):
+        for folder, top, glob in islice(self._list_unsaved_globs(call), SEARCHES_MAX):
             pattern = PathGlobs({glob})
             named.setdefault(folder, []).extend(file for file in samples.walk(top) if pattern.match(file.path))
         for folder, files in named.items():
             samples.add(folder, files)
 
-    def _list_globs_in_left_out(self, call: RunningCall) -> Iterator[tuple[bytes, bytes, bytes]]:
+    def _list_unsaved_globs(self, call: RunningCall) -> Iterator[tuple[bytes, bytes, bytes]]:
         for glob in sorted(call.written_globs | call.edited_globs):
             top = os.fsencode(find_fixed_part(os.fsdecode(glob)))
-            if not os.path.isdir(top):
+            if top == glob or not os.path.isdir(top):  # a directory alone matches no file
                 continue
             folder = self._scanner.ignores.rules_in(top).ignored_folder
-            if folder and self._journal.get(folder).version.content == LEFT_OUT and not call.discards(top):
+            if folder and not call.discards(top) and any(self._journal.list_unsaved(top)):
                 yield folder, top, glob
 
     def _reaches(self, paths: DiscardedPaths, path: bytes) -> bool:

@@ -52,6 +52,8 @@ class CallEvidence:
 
     def mark_certain(self) -> Iterator[None]:
         """Mark the changes that are certainly the call's. Yields often, so that other requests can run."""
+        if self._call.has_moved_files_in():  # an undo cannot move them back, so it would remove the only copy
+            self._changes = [change for change in self._changes if change.is_history or change.new == ABSENT]
         own_directories = self._find_own_directories()
         for change in self._changes:
             is_named = self._call.expects(change.path, change.old, change.new)

@@ -507,12 +507,14 @@ class UndoPlanner:
         for step in writes:
             if step.current == ABSENT:
                 continue
-            deleted_lines = self._read_lines(step.current) - self._read_lines(step.target)
+            current_lines = self._read_lines(step.current)
+            deleted_lines = current_lines - self._read_lines(step.target)
             endangered_lines = deleted_lines & all_unrestored
             if not endangered_lines:
                 continue
             for source, lines in sources:
-                if len(lines & endangered_lines) > len(lines) / 2:
+                is_whole_file = lines == current_lines  # it may have replaced a similar file
+                if is_whole_file or len(lines & endangered_lines) > len(lines) / 2:
                     step.skip(f"has content of {_display_name(source)}, which cannot be restored; {_OVERRIDE_HINT}")
                     break
 

@@ -215,6 +215,21 @@ def test_files_moved_out_of_a_left_out_folder_stay(snapshots: SmallSnapshots, la
     assert b"the only copy" in [file.read_bytes() for file in lab.glob("*/0.jpg")]
 
 
+@pytest.mark.parametrize("source", ["data/*", "~/Downloads/labels", "old/labels"])
+def test_a_file_that_cannot_be_moved_back_stays(snapshots: SmallSnapshots, lab: Path, source: str) -> None:
+    """Its former place is not listed yet, is outside the checkout, or has a new file."""
+    write_files(lab, {"labels": "a\nb\n", "old/labels": "a\nb\ncat"})
+    with snapshots.calling(lab, command=f"mv {source} labels"):
+        write_files(lab, {"labels": "a\nb\ncat"})
+        for file in lab.glob(source):
+            file.unlink()
+    write_files(lab, {"old/labels": "new"})
+
+    snapshots.undo("ada")
+
+    assert "cat" in (lab / "labels").read_text()
+
+
 def test_a_save_between_two_unsaved_versions_stays(snapshots: SmallSnapshots, lab: Path) -> None:
     """The user's edit while the snapshots were full is not reverted with the agent's edits around it."""
     with snapshots.command(lab, names="train.py"):
