@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.identity import Identity
 
 
-class ProtectionGap(msgspec.Struct, rename="camel", frozen=True, kw_only=True):
+class ProtectionGap(msgspec.Struct, rename="camel", frozen=True, kw_only=True, omit_defaults=True):
     """A checkout that undo does not protect, or an agent that a budget cannot stop."""
 
     workspace: Annotated[str, Meta(description="The workspace, or '' for all")]

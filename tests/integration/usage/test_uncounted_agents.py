@@ -52,7 +52,7 @@ async def team(uncounting_server: Server) -> AsyncIterator[Team]:
 async def list_reasons(team: Team, at_least: int = 0) -> dict[str, str]:
     """Return the reason for each agent that needs the user, or {} while there are too few."""
     gaps = (await team.operator.call("problem.list")).get("unprotected", [])
-    reasons = {gap["subject"]: gap["reason"] for gap in gaps if gap["feature"] == "budget" and not gap["isExpected"]}
+    reasons = {gap["subject"]: gap["reason"] for gap in gaps if gap["feature"] == "budget" and "isExpected" not in gap}
     return reasons if len(reasons) >= at_least else {}
 
 

@@ -1476,7 +1476,7 @@ class Problems(ApiType, kw_only=True):
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
-    unprotected: list[ProtectionGap] = []
+    unprotected: list[ProtectionGap]
 
 
 class ProtectionGap(ApiType, kw_only=True):

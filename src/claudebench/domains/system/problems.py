@@ -95,7 +95,7 @@ class WorkerPause(msgspec.Struct, rename="camel"):
     reason: str
 
 
-class DestroyedWork(msgspec.Struct, rename="camel"):
+class DestroyedWork(msgspec.Struct, rename="camel", omit_defaults=True):
     """A tool call of the last 24 hours that has destroyed `what`. `undo.apply` and `undo.dismiss` settle it."""
 
     workspace: str
@@ -150,7 +150,7 @@ class Problems(msgspec.Struct, rename="camel"):
     change_groups: list[ChangeGroup]
     run_notices: list[RunNotice]
     unserved: list[MissingAgentQueue]
-    unprotected: list[ProtectionGap] = msgspec.field(default_factory=list)
+    unprotected: list[ProtectionGap]
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +186,7 @@ class ProblemStore:
                 MissingAgentQueue(workspace, member.decode(), agent.decode(), f"t-{n}", count)
                 for member, agent, n, count in sorted(unserved)
             ],
+            unprotected=[],  # gaps are not in the store
         )
 
 
