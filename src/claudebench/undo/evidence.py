@@ -92,7 +92,8 @@ class CallEvidence:
 
     def _record_if_formatting(self, change: SavedChange) -> None:
         """Note a formatter's change that keeps every word. It can be repeated, so it need not block any undo."""
-        if self._call.start.runs_formatter and (texts := self._read_edit(change)):
+        texts = self._read_edit(change) if self._call.start.runs_formatter else None
+        if texts:
             old_tokens, new_tokens = map(_TOKEN.findall, texts)
             if old_tokens == new_tokens:
                 self._journal.run("REPLACE INTO reformats VALUES (?)", (change.id,))
@@ -122,7 +123,8 @@ class CallEvidence:
         return old_text, new_text
 
     def _only_substitutes(self, change: SavedChange) -> bool:
-        if not self._substitutions or not (texts := self._read_edit(change)):
+        texts = self._read_edit(change) if self._substitutions else None
+        if not texts:
             return False
         old_text, new_text = texts
         # Mask both sides in both versions, because the command may have replaced only some occurrences.

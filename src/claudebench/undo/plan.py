@@ -171,10 +171,8 @@ class UndoPlanner:
                     self._steps[path] = step
                     if step.action == "merge" and path in git_work.changed_paths:
                         step.detail = "keeps what git brought"
-                if work.absence and step and step.action == "skip" and not work.risk:
-                    step.detail = work.absence  # the conflict only follows from the missing change
-                elif work.absence:
-                    self._remarks.append(FileStep("skip", path, current, current, work.absence))
+                if work.absence:
+                    self._explain_absence(path, current, work)
 
         database_logs = [path for path in changes_by_path if path.endswith(b"-wal")]
         for log in database_logs:
@@ -185,6 +183,14 @@ class UndoPlanner:
             files = "1 file" if kept_count == 1 else f"{kept_count} files"
             detail = f"{files} that only git changed, as in a pull or a switch; use git to go back"
             self._remarks.append(FileStep("skip", checkout, ABSENT, ABSENT, detail))
+
+    def _explain_absence(self, path: bytes, current: FileVersion, work: OwnWork) -> None:
+        """State that git has taken a change out of a file. This replaces a conflict, which only follows from it."""
+        step = self._steps.get(path)
+        if step and step.action == "skip" and not work.risk:
+            step.detail = work.absence
+        else:
+            self._remarks.append(FileStep("skip", path, current, current, work.absence))
 
     def _is_reverted(self, change: SavedChange) -> bool:
         """Return whether the undo may revert a change, as far as its authorship is concerned."""
@@ -308,7 +314,7 @@ class UndoPlanner:
         holder = self._lease_holders.get(os.fsdecode(path))
         # A lease holder is an agent session that is editing the file now.
         if holder and holder not in self._selected_sessions and current != ABSENT:
-            step.skip(f"{holder} is changing it; repeat the undo when it has finished")
+            step.skip(f"{holder} is changing it; wait, or use `claudebench agent lease release`, and repeat the undo")
         elif risk and not self.only:
             step.skip(f"{risk}; {_OVERRIDE_HINT}")
         elif self._is_unsaved(current):

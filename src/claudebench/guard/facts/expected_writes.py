@@ -75,9 +75,7 @@ def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
     for redirect in command.redirects:
         if redirect.writes and not redirect.target.startswith("/dev/"):
             yield ExpectedWrite(redirect.target)
-    for tool, verb in pairwise(command.words[:5]):  # it may follow a launcher such as `uv run python`
-        if migrations := _MIGRATION_FILES.get((basename(tool), verb)):
-            yield ExpectedWrite(migrations)
+    yield from _generated_migrations(command)
     program = command.program
     if program in _PACKAGE_FILES:
         yield from _written_by_package_manager(command)
@@ -94,6 +92,12 @@ def find_expected_writes(command: ShellCommand) -> Iterator[ExpectedWrite]:
     elif program != "git" or "mv" in command.words or "apply" in command.words:
         # Other git commands name wide paths and change few files in them. Undo recognises those by their content.
         yield from _written_by_name(command)
+
+
+def _generated_migrations(command: ShellCommand) -> Iterator[ExpectedWrite]:
+    for tool, verb in pairwise(command.words[:5]):  # it may follow a launcher such as `uv run python`
+        if migrations := _MIGRATION_FILES.get((basename(tool), verb)):
+            yield ExpectedWrite(migrations)
 
 
 def _written_by_name(command: ShellCommand) -> Iterator[ExpectedWrite]:
