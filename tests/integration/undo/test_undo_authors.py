@@ -188,6 +188,20 @@ def test_a_stash_beside_another_command_is_certain(snapshots: LocalSnapshots, sh
     assert read_tree(shop) == before
 
 
+def test_edits_around_a_stash_are_undone(snapshots: LocalSnapshots, shop: Path) -> None:
+    """A stash and its pop cancel out although the agent and the user go on editing the file."""
+    file = shop / "src/auth.py"
+    file.write_text(f"mine\n{LINES}")
+    for command in ("echo a >> src/auth.py", "git stash -q", "git stash pop -q", "echo b >> src/auth.py"):
+        with snapshots.calling(shop, command=command):
+            run(shop, command)
+    file.write_text(f"later\n{file.read_text()}")
+
+    snapshots.undo("ada")
+
+    assert file.read_text() == f"later\nmine\n{LINES}"
+
+
 def test_erased_files_return_with_a_remark(snapshots: LocalSnapshots, shop: Path) -> None:
     """Files that a script deleted or emptied are restored, also after the agent has written them again."""
     before = read_tree(shop)

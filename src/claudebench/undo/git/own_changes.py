@@ -81,7 +81,7 @@ class GitWork:
             return OwnWork(changes)
         replay = FileReplay(self._journal, checkout, path, self._is_reverted)
         try:
-            for record, group in groupby(reversed(changes), key=lambda change: checkout.find_record(change.call)):
+            for (record, _), group in groupby(reversed(changes), key=checkout.find_step):
                 replay.add(list(group), record)
                 replay.cancel_popped_stash(record)
         except InseparableChange as error:
@@ -113,6 +113,11 @@ class CheckoutTimeline:
         self.now = read_head(root)
         self.calls_with_git = {call for call, record in records.items() if record.has_git_run}
         self.find_record = cache(self._find_record)
+
+    def find_step(self, change: SavedChange) -> tuple[HeadRecord, int]:
+        """Return a change's record, and a number that tells apart calls whose records are equal because HEAD rested."""
+        record = self.find_record(change.call)
+        return record, 0 if record.moves else change.call
 
     def _find_record(self, call: int) -> HeadRecord:
         if call in self._records:
