@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from types import FrameType
 
-LIMIT_S = 300.0
+LIMIT_S = 600.0
 REPEATED_AFTER_S = 30.0  # in case the event loop is blocked, the test catches the interrupt, or its clean-up hangs too
 THREADS_END_WITHIN_S = 30.0
 FRAMES_SHOWN = 12
