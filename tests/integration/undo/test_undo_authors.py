@@ -271,7 +271,7 @@ async def test_a_background_command_is_undone(
 
 async def test_saves_do_not_flood_the_list(ada: Developer, operator: RawClient, shop: Path) -> None:
     """Beside a development server, the list has the overwrites and the latest save. A file's list has all of them."""
-    await ada.execute("sleep 0 > server.log &")
+    await ada.execute(": > server.log; sleep 0 &")  # a background job could create the log after the call
     await list_calls(operator)
     write_files(shop, {"src/auth.py": "overwritten\n"})
     for number in range(OUTSIDE_ROWS_MAX + 1):
