@@ -11,10 +11,11 @@ from claudebench.testing.server import serve
 if TYPE_CHECKING:
     from pathlib import Path
 
+REPORTS_AND_VOTES = BenchmarkRow("gossip reports and votes", "reports_and_votes", 48)
 # Each connection has one request under way, so that more connections mean a longer wait for each call.
 CALL_ROWS = {
     BenchmarkRow("tasks", "task_handlers", 12): Pattern.CENTRALIZED,
-    BenchmarkRow("gossip reports and votes", "reports_and_votes", 48): Pattern.DISTRIBUTED,
+    REPORTS_AND_VOTES: Pattern.DISTRIBUTED,
     BenchmarkRow("the same, 10 calls in a request", "shared_reports_and_votes", 5): Pattern.DISTRIBUTED,
     BenchmarkRow("batches of 10 items and events", "items_and_events", 4): Pattern.HYBRID,
     BenchmarkRow("batches of 1 item and events", "item_and_event", 16): Pattern.HYBRID,
