@@ -146,11 +146,12 @@ class User:
         self.workspace = find_workspace(self.repository)
         self.has_service = False  # whether OpenCode 2 uses its background service, which outlives a session
         self.variables: dict[str, str] = {}
+        self.python = sys.executable  # has the version of claudebench that the user runs
 
     async def claudebench(self, *words: str, **variables: str) -> str:
         """Run a command of claudebench in the repository, or at home if that is gone, and return what it prints."""
         variables = {**self._variables(), "CLAUDEBENCH_DATA_DIR": str(self._server.data_dir), **variables}
-        command = (sys.executable, "-m", "claudebench", *words)
+        command = (self.python, "-m", "claudebench", *words)
         folder = self.repository if self.repository.exists() else self.home
         try:
             return (await asyncio.to_thread(subprocess.check_output, command, env=variables, cwd=folder)).decode()
@@ -178,7 +179,7 @@ class User:
         """Start `claudebench work` with the preset of an agent, from a shell in the repository. Its output is piped."""
         choice = f"{agent}:{model}" if model else agent
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "claudebench", "work", "--agent", choice, "--until-empty", *options),
+            *(self.python, "-m", "claudebench", "work", "--agent", choice, "--until-empty", *options),
             cwd=self.repository,
             env=self.preset_environment(agent, api, **variables),
             stdin=asyncio.subprocess.DEVNULL,
