@@ -18,7 +18,7 @@ import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import IntEnum
-from functools import cached_property
+from functools import cache, cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.machine.repository import find_git_directory
@@ -36,6 +36,7 @@ _PREVIOUS_AUTHOR = """SELECT agent, is_sure FROM changes JOIN authors ON change 
     JOIN calls ON call = calls.id WHERE path = ? AND change < ? ORDER BY change DESC LIMIT 1"""
 _FROM_FIRST_WILDCARD = re.compile(r"/[^/]*(\*(?!\])|\?(?!\])|\[[^\]]{2}).*", re.DOTALL)
 _ESCAPED_CHARACTER = re.compile(r"\[(.)\]")  # in a glob, `[*]` is a literal star
+_resolve_home = cache(os.path.realpath)
 
 
 class AuthorEvidence(IntEnum):
@@ -188,7 +189,7 @@ def find_checkout(directory: str, known_roots: set[bytes]) -> bytes:
 
     A known root counts as a checkout even if its `.git` was deleted. The home directory and its parents never count.
     """
-    home = os.path.realpath(os.path.expanduser("~")) + "/"
+    home = _resolve_home(os.path.expanduser("~")) + "/"
     while os.path.isabs(directory) and not home.startswith(directory.rstrip("/") + "/"):
         is_top = os.fsencode(directory) in known_roots or os.path.lexists(f"{directory}/.git")
         if is_top and not directory.endswith("/.git"):

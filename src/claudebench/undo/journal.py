@@ -131,6 +131,7 @@ class Journal:
         self.run = database.execute
         self.commit = database.commit
         self._create_sql_function = database.create_function
+        self._page_bytes = self.read_value("PRAGMA page_size")
         self.forgotten: set[bytes] = {path for (path,) in self.run("SELECT path FROM forgotten")}
         self.contents = ContentStore(self, limits)
         self.read = self.contents.read
@@ -221,6 +222,15 @@ class Journal:
         assignments = ", ".join(f"{column} = ?" for column in values)
         self.run(f"UPDATE calls SET {assignments} WHERE id = ?", (*values.values(), call))
 
+    def remove_call_without_changes(self, call: int) -> bool:
+        """Delete a call if it has changed nothing, and return whether it was deleted.
+
+        A call with an incomplete snapshot stays, because it may have made unseen changes.
+        """
+        query = """DELETE FROM calls WHERE id = ? AND not_saved = ''
+            AND NOT EXISTS (SELECT 1 FROM authors WHERE call = calls.id)"""
+        return self.run(query, (call,)).rowcount > 0
+
     def add_change(
         self, path: bytes, old: FileVersion, new: FileVersion, authors: dict[int, bool], *, is_history: bool
     ) -> int:
@@ -295,7 +305,7 @@ class Journal:
     @property
     def size(self) -> int:
         """The size of the database in bytes, without the large files."""
-        return int(self.read_value("PRAGMA page_count") * self.read_value("PRAGMA page_size"))
+        return int(self.read_value("PRAGMA page_count") * self._page_bytes)
 
     def has_room(self, share: float = 1.0) -> bool:
         """Return whether the database uses less than `share` of the size limit, and the disk is not full."""

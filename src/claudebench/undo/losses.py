@@ -45,11 +45,35 @@ REPORTED_LINES_MIN = 30  # a smaller loss is not reported
 BINARY_LINES = 10  # a lost binary file counts as this many lines
 LOST_SHARE = 0.8  # a file counts only if it has lost this share of its uncommitted lines
 FILES_MAX = 500  # files compared for one call
+SMALL_EDIT_FILES = 20
 MB = 10**6
 GB = 10**9
 _APPENDS = re.compile(r">>|\btee +(-a|--append)")
 _PRECIOUS = re.compile(rb"(/\.env[^/]*|\.(db|sqlite3?|duckdb|pem|key|tfstate))$")  # valuable however small they are
 _FORMATTING = (string.punctuation + " \t\r").encode()  # the characters that a code formatter changes
+
+
+def is_small_edit(journal: Journal, call: RunningCall, changes: list[SavedChange]) -> bool:
+    """Return whether a call has removed too little for a report, even if none of it was committed.
+
+    That is true of most calls, and costs far less to find out than opening the repository.
+    """
+    if len(changes) > SMALL_EDIT_FILES or any(change.is_history for change in changes):
+        return False
+    removed_count = 0
+    for change in changes:
+        if change.old == ABSENT:
+            continue
+        old_data = journal.read(change.old)
+        new_data = journal.read(change.new)
+        if old_data is None or not new_data:  # an unsaved or erased file is not judged by its lines
+            return False
+        removed_lines = set(old_data.split(b"\n")) - set(new_data.split(b"\n"))
+        has_become_binary = b"\0" in new_data
+        removed_count += len(removed_lines) * _line_weight(change.path, call)
+        if has_become_binary or removed_count >= REPORTED_LINES_MIN:
+            return False
+    return True
 
 
 def describe_loss(

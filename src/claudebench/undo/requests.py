@@ -26,7 +26,7 @@ from claudebench.undo.evidence import CallEvidence
 from claudebench.undo.gaps import GapReporter
 from claudebench.undo.git import heads
 from claudebench.undo.journal import ABSENT, is_within
-from claudebench.undo.losses import describe_loss
+from claudebench.undo.losses import describe_loss, is_small_edit
 from claudebench.undo.plan import WRITES, SelectedCall, SelectedCalls, UndoPlanner
 from claudebench.undo.scanner import Scanner
 
@@ -208,24 +208,27 @@ class UndoRequests:
         if has_run:
             yield from self._scan_for(call)
         del self._authors.running[token]
-        yield from self._coverage.read_moved(call)
-        heads.record_end(self._journal, call.id)
-        if not is_late:
-            # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
-            timely_changes = self._authors.confirm(call, since_s if has_run else time())
-            yield from CallEvidence(self._journal, self._scanner.ignores, call, timely_changes).mark_certain()
+        is_removed = self._journal.remove_call_without_changes(call.id)
+        if not is_removed:
+            yield from self._coverage.read_moved(call)
+            heads.record_end(self._journal, call.id)
+            if not is_late:
+                # A call that has not run counts as starting now, so none of the changes so far are attributed to it.
+                timely_changes = self._authors.confirm(call, since_s if has_run else time())
+                yield from CallEvidence(self._journal, self._scanner.ignores, call, timely_changes).mark_certain()
+            self._journal.update_call(call.id, running=None)
         if has_run and (goes_on or call.start.goes_on):
             self._authors.outside.add_background(call.start, call.trees)
-        self._journal.update_call(call.id, running=None)
 
         stale_roots = [root for root in call.trees if self._scanner.watcher.is_full_scan_due(root)]
         if stale_roots:
             self.background.append(self._scanner.scan(stale_roots, is_full=True))
 
+        if is_removed:
+            return None
         changes = self._journal.list_changes([call.id], with_undone=True)
-        if not changes:
-            # Keep the call only if its snapshot was incomplete, because it may then have made unseen changes.
-            self._journal.run("DELETE FROM calls WHERE id = ? AND not_saved = ''", (call.id,))
+        if not changes:  # they were not the call's, or its snapshot was incomplete
+            self._journal.remove_call_without_changes(call.id)
             self._journal.update_call(call.id, is_listed=has_run)
             return None
         return self._assess_changes(call, changes)
@@ -236,6 +239,10 @@ class UndoRequests:
         A call that has made only harmless changes inside `.git` is not listed, and the result is None.
         """
         has_changed_files = self._journal.read_value("SELECT is_listed FROM calls WHERE id = ?", call.id)
+        file_count = self._journal.read_value(f"SELECT count(DISTINCT path) {_FROM_CHANGED_FILES}", call.id)
+        if has_changed_files and is_small_edit(self._journal, call, changes):
+            return model.EndedCall(f"c-{call.id}", file_count, loss=None)
+
         # Reading a damaged repository can crash this process. Commit the call as ended and listed first, so that the
         # next process neither reads the repository again nor hides the call.
         self._journal.update_call(call.id, is_listed=True)
@@ -250,7 +257,6 @@ class UndoRequests:
         self._journal.update_call(call.id, history=lost_history[:200], is_listed=is_listed)
         if not is_listed:
             return None
-        file_count = self._journal.read_value(f"SELECT count(DISTINCT path) {_FROM_CHANGED_FILES}", call.id)
         return model.EndedCall(f"c-{call.id}", file_count, describe_loss(self._journal, call, changes))
 
     def is_own_work(self, start: model.CallStart, committed: dict[str, str]) -> bool:
