@@ -98,6 +98,7 @@ class ChainLink(msgspec.Struct, kw_only=True):
     enabled: bool = True
     rechecks_rewrites: bool = False
     needs_rules: bool = False  # `decide` takes the call and the rules in force for it
+    is_built_in: bool = False  # its decisions are known to be well-formed
     # How often the link gave no decision, by cause.
     failures: dict[str, int] = msgspec.field(default_factory=lambda: {FAILED: 0, TIMED_OUT: 0, BUSY: 0})
 
@@ -257,7 +258,9 @@ class HookChain:
             if not isinstance(decision, Decision) and inspect.isawaitable(decision):
                 async with asyncio.timeout(link.timeout_s):
                     decision = await decision
-            return decision if decision is None or decision is ALLOW else _validate_decision(decision)
+            if link.is_built_in or decision is None or decision is ALLOW:
+                return decision
+            return _validate_decision(decision)
         except BaseException as error:
             if _is_call_cancelled(error):
                 raise

@@ -47,6 +47,7 @@ def _services(server: Services) -> Iterable[object]:
         timeout_s=GUARD_TIMEOUT_S,
         rechecks_rewrites=True,
         needs_rules=True,
+        is_built_in=True,
     )
     rules = RuleLoader(server.settings.rules_file, RuleSigner(data_dir), on_error=_log_rules_error, parse=process.parse)
     rules.check()
