@@ -133,6 +133,14 @@ class Transcript:
         self.checksum = 0  # of the bytes just before `offset`, to detect a replaced file
         self.state: dict[str, Any] = {}  # what the reader's `parse` keeps between lines
         self.has_more = False  # whether the last `read` stopped at a size limit, so that more lines may follow
+        self._read_version: tuple[int, ...] = ()  # of the file, when it was last read to its end
+
+    def is_unchanged(self) -> bool:
+        """Return whether `read` would find nothing new, without opening the file."""
+        try:
+            return _version_of(os.stat(self.path)) == self._read_version  # noqa: PTH116 - pathlib is slow to import
+        except (OSError, ValueError):
+            return False
 
     def read(self) -> dict[str, Any]:
         """Return the next complete lines as parameters of `usage.report`, or {}. Repeat it while `has_more`."""
@@ -175,12 +183,17 @@ class Transcript:
                         records += self._reader.parse(json.loads(line), self.state)
                 self.has_more = self.offset >= end or len(records) >= REQUESTS_MAX // 2
             self.checksum = self._tail_checksum(file.fileno())
+            self._read_version = () if self.has_more else _version_of(status)
         return records
 
     def _tail_checksum(self, descriptor: int) -> int:
         """Return a checksum of the bytes just before `offset`."""
         size = min(self.offset, CHECKSUM_BYTES)
         return crc32(os.pread(descriptor, size, self.offset - size))
+
+
+def _version_of(status: os.stat_result) -> tuple[int, ...]:
+    return status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def _is_valid(record: ModelRequest | SubscriptionLimit) -> bool:

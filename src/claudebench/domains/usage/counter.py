@@ -3,6 +3,8 @@
 Counting begins after the hook's reply, unless a budget check waits for it. An agent writes its transcript with a delay,
 and no hook follows a turn's last request, so the files are read again a second after the last hook. Read offsets are
 kept only in memory, which is safe because the store ignores a request that it has already counted.
+
+While neither a budget nor a task depends on a session's counts, its tool calls within one second are counted together.
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 
 EVENT_FIELD = "claudebench_usage"  # the field in which a hook event carries its own usage report
 REREAD_AFTER_S = 1.0
+COMBINED_S = 1.0
 SESSIONS_MAX = 2_000
 FILES_MAX = 200  # transcripts per session
 REPORTS_MAX = 200  # queued reports per session
@@ -71,6 +74,8 @@ class CountedSession:
     read_at_s: float = 0  # counts that the agent wrote before this monotonic time are queued or stored
     needs_hook: bool = False  # its hooks read its transcripts, so no count can arrive before the next hook
     polls: int = 0  # how often its transcript has grown since its last hook
+    combines_until_s: float = 0  # until this monotonic time, a tool call leaves its transcripts queued
+    has_deferred: bool = False  # a tool call has done so since counting last began
     counting: asyncio.Task[None] | None = None
     reread_timer: asyncio.TimerHandle | None = None
 
@@ -196,6 +201,28 @@ class UsageCounter:
         self._ensure_counting(session)
         self._schedule_reread(session)
 
+    def start_or_defer(self, session: CountedSession) -> None:
+        """Count as `start` does, unless that has just happened and nothing needs the counts yet."""
+        if monotonic() < session.combines_until_s and not self._is_urgent(session):
+            session.has_deferred = True
+            self._schedule_reread(session)
+            return
+        session.combines_until_s = monotonic() + COMBINED_S
+        self.start(session)
+
+    def _is_urgent(self, session: CountedSession) -> bool:
+        if self.uncounted.has_budget or session.reports or session.params["workerTask"] or session.expected.subagents:
+            return True
+        # A request is charged to the task that is held when it is counted, and a task can end at any time.
+        latest = self.uncounted.find_entry(session.caller)
+        return not latest or bool(latest.owner.task)
+
+    async def count_deferred(self, session: CountedSession, within_s: float) -> None:
+        """Count what `start_or_defer` has left, before the session may receive a task."""
+        session.combines_until_s = 0
+        if session.has_deferred:
+            await asyncio.wait((self._ensure_counting(session),), timeout=within_s)
+
     async def wait(self, session_id: str, within_s: float | None = None) -> bool:
         """Count a session's queued usage now, and return whether all of it was stored in time."""
         if session := self._sessions.get(session_id):
@@ -231,6 +258,7 @@ class UsageCounter:
 
     def _ensure_counting(self, session: CountedSession) -> asyncio.Task[None]:
         """Return the session's counting task, starting one if none is running."""
+        session.has_deferred = False
         if not session.counting or session.counting.done():
             # Use a new context, because the task outlives the hook's trace.
             session.counting = asyncio.create_task(self._count(session), context=contextvars.Context())
@@ -271,6 +299,8 @@ class UsageCounter:
 
     async def _read(self, session: CountedSession, transcript: Transcript) -> None:
         """Read the next part of a transcript, and queue a report of the usage in it."""
+        if transcript.is_unchanged():  # true after most hooks, and much cheaper than waking a thread
+            return
         report = await asyncio.to_thread(transcript.read)
         if transcript.has_more:
             session.to_read.add(transcript)

@@ -145,10 +145,15 @@ async def _decide(
     counted = access.usage.note(event, call, caller)  # the session whose tokens need counting, or None
     if call.params.get("event") == USAGE_EVENT:
         return await _answer_usage(event, counted, access) if counted else {}
+    is_ordinary_call = counted is not None and _is_ordinary_call(call)
+    if counted and not is_ordinary_call:
+        await access.usage.count_deferred(counted, CONFIRM_S)
     try:
         result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
     finally:
-        if counted:
+        if counted and is_ordinary_call:
+            access.usage.start_or_defer(counted)
+        elif counted:
             access.usage.start(counted)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, caller.host)
@@ -159,6 +164,14 @@ async def _decide(
     if CONFIRM_FIELD in event:
         return reply | await _confirm_counts(event, session.session_id, access)
     return reply
+
+
+def _is_ordinary_call(call: HookCall) -> bool:
+    """Return whether a hook belongs to a tool call that does not use ClaudeBench, and so cannot claim a task."""
+    if call.command not in ("hook.pre_tool", "hook.post_tool") or is_own_tool(call.params.get("tool")):
+        return False
+    params = call.params.get("params")
+    return not isinstance(params, dict) or "claudebench" not in str(params.get("command"))
 
 
 async def _answer_usage(event: Json, counted: CountedSession, access: CallerAccess) -> Json:
