@@ -5,6 +5,8 @@
 Server, producer and worker are those of each commit; load and measurement are those of your files. Each `--python` adds
 a column for another build of the same version of Python. Ratios are taken within a round, and medians are shown. The
 results are saved after each round. The exit code is 1 if a run failed, but not if a floor was missed.
+
+The floors of the rows "/ before" apply when BEFORE is 0b83299a, the commit for which they were set.
 """
 
 from __future__ import annotations
@@ -28,17 +30,20 @@ from benchmarks.compare.commit import CommitNotRunnable, CommitSource, load_comm
 from benchmarks.queues.measure import WARM_UP_S, WORKERS, measure, measure_recovery
 from benchmarks.queues.running import FAILURES, SystemFailed
 from benchmarks.queues.systems import PEERS, install, versions
-from benchmarks.queues.targets import BULLMQ_TARGETS, SpeedTarget
+from benchmarks.queues.targets import PEER_TARGETS, SpeedTarget
 from rich.console import Console
 from rich.table import Table
 
 from claudebench.bench import run as bench
 from claudebench.bench.machine import describe_machine
+from claudebench.bench.patterns.calls import REPORTS_AND_VOTES
 from claudebench.bench.usage import wait_until_recorded
 from claudebench.testing import serve
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+    from claudebench.testing.server import Server
 
 Json = dict[str, Any]
 SINGLES = 20
@@ -46,33 +51,38 @@ ALONE_S = 1.0
 KILL_LIMIT_S = 30.0
 BATCH = 100
 LOADS = {"create": bench.CREATE, "pre_tool": bench.PRE_TOOL, "alone": bench.PRE_TOOL_ALONE}
+PEER_QUEUES = ("taskiq", "bullmq")
 
-
-def _from_row(name: str, key: str, row: bench.BenchmarkRow, measurement: str) -> SpeedTarget:
-    limits = (row.floor.get(measurement), row.goal.get(measurement))
-    return SpeedTarget(name, key, *limits, is_higher_better=measurement in bench.HIGHER_IS_BETTER)
-
-
+# A key is `GROUP.FIGURE`. A suffix such as `/before` divides the figure by a baseline of the same round.
 TARGETS = (
-    _from_row("task.create / limit", "create.ratio", bench.CREATE, "ratio"),
-    _from_row("task.create, p99 ms", "create.p99Ms", bench.CREATE, "p99Ms"),
-    _from_row("hook.pre_tool / limit", "pre_tool.ratio", bench.PRE_TOOL, "ratio"),
-    _from_row("hook.pre_tool alone, p50 ms", "alone.p50Ms", bench.PRE_TOOL_ALONE, "p50Ms"),
-    _from_row("allowed before the event is stored, %", "pre_tool.unrecordedPercent", bench.UNRECORDED, "percent"),
-    *(each._replace(name=f"{each.name} / BullMQ", key=f"to_bullmq.{each.key}") for each in BULLMQ_TARGETS),
-    _from_row("ready with 12,000 tasks, s", "start.seconds", bench.STORED_START, "seconds"),
-    _from_row("idle memory, MB", "start.mb", bench.IDLE_MEMORY, "mb"),
-    SpeedTarget("killed worker's task starts again, s", "kill.recovered_s", goal=1),
-    SpeedTarget("limit of the store, a second", "limit.rate"),
-    SpeedTarget("task.create / limit before", "create.to_before"),
-    SpeedTarget("hook.pre_tool / limit before", "pre_tool.to_before"),
     SpeedTarget("task.create a second", "create.rate"),
+    SpeedTarget("task.create / before", "create.rate/before", floor=1.2, is_higher_better=True),
+    SpeedTarget("task.create / limit", "create.rate/limit", goal=bench.CREATE.goal["ratio"], is_higher_better=True),
+    SpeedTarget("hook.pre_tool a second", "pre_tool.rate"),
+    SpeedTarget("hook.pre_tool / before", "pre_tool.rate/before", floor=1.3, is_higher_better=True),
+    SpeedTarget(
+        "hook.pre_tool / limit", "pre_tool.rate/limit", goal=bench.PRE_TOOL.goal["ratio"], is_higher_better=True
+    ),
+    SpeedTarget("pattern B, calls a second", "pattern_b.rate", floor=5_000, goal=10_000, is_higher_better=True),
+    SpeedTarget("pattern B / before", "pattern_b.rate/before", floor=1.25, is_higher_better=True),
+    SpeedTarget("CPU of a task, ms", "queue.cpu_ms"),
+    *(target._replace(key=f"queue.{target.key}") for target in PEER_TARGETS),
+    SpeedTarget("ready with 12,000 tasks, s", "start.seconds", goal=bench.STORED_START.goal["seconds"]),
+    SpeedTarget("ready / before", "start.seconds/before", floor=1),
+    SpeedTarget("idle memory, MB", "start.mb", goal=bench.IDLE_MEMORY.goal["mb"]),
+    SpeedTarget("idle memory / before", "start.mb/before", floor=1),
+    SpeedTarget("killed worker's task starts again, s", "kill.recovered_s", goal=1),
+    SpeedTarget("allowed before the event is stored, %", "pre_tool.unrecordedPercent", floor=1, goal=0),
+    SpeedTarget("limit of the store, a second", "limit.rate"),
+    SpeedTarget("task.create, p99 ms", "create.p99Ms"),
     SpeedTarget("task.create, server µs", "create.serverUs"),
     SpeedTarget("task.create, store µs", "create.storeUs"),
-    SpeedTarget("hook.pre_tool a second", "pre_tool.rate"),
+    SpeedTarget("hook.pre_tool alone, p50 ms", "alone.p50Ms"),
     SpeedTarget("hook.pre_tool, server µs", "pre_tool.serverUs"),
     SpeedTarget("hook.pre_tool, store µs", "pre_tool.storeUs"),
-    *(SpeedTarget(each.name + ", ms" * each.key.endswith("_ms"), f"queue.{each.key}") for each in BULLMQ_TARGETS),
+    SpeedTarget("tasks done a second", "queue.done_per_s"),
+    SpeedTarget("tasks enqueued a second", "queue.enqueued_per_s"),
+    SpeedTarget("from enqueue to start while idle, ms", "queue.latency_ms"),
 )
 
 
@@ -81,9 +91,13 @@ class CommitBuild:
     """A column of the table. `python` imports the commit, and `stored` is a data directory with its 12,000 tasks."""
 
     side: str
-    name: str
+    python_build: str
     python: str
     stored: Path
+
+    @property
+    def name(self) -> str:
+        return f"{self.side}, {self.python_build}"
 
     @property
     def program(self) -> tuple[str, ...]:
@@ -100,7 +114,7 @@ def create_build(side: str, commit: CommitSource, python: str, folder: Path) -> 
     Path(_output(own_python, *find_packages), "commit.pth").write_text(paths)
     describe = "import runpy, sys; print(runpy.run_path(sys.argv[1])['describe_python']())"
     described = _output(own_python, "-c", describe, sys.modules[describe_machine.__module__].__file__ or "")
-    return CommitBuild(side, f"{side}, {described}", own_python, folder / side / "data")
+    return CommitBuild(side, described, own_python, folder / side / "data")
 
 
 def _output(*command: str) -> str:
@@ -137,10 +151,23 @@ async def measure_commands(build: CommitBuild, seconds: float) -> Json:
             await bench.measure_load(server, bench.CREATE, "warm-up", WARM_UP_S)
             for name, row in LOADS.items():
                 duration_s = ALONE_S if row is bench.PRE_TOOL_ALONE else seconds
-                found[name], error = await bench.measure_load(server, row, name.replace("_", "-"), duration_s)
-                if error:
-                    raise RuntimeError(f"wrong answer in {row.name}: {error}")
+                found[name] = await _measure_checked(server, row, name.replace("_", "-"), duration_s)
             return found
+
+
+async def measure_pattern_b(build: CommitBuild, seconds: float) -> Json:
+    """Measure a server with the default limits, as `claudebench bench patterns` does."""
+    with tempfile.TemporaryDirectory(prefix="claudebench-targets-") as folder:
+        async with serve(Path(folder) / "data", program=build.program) as server:
+            await _measure_checked(server, REPORTS_AND_VOTES, "warm-up", WARM_UP_S)
+            return {"pattern_b": await _measure_checked(server, REPORTS_AND_VOTES, "measured", seconds)}
+
+
+async def _measure_checked(server: Server, row: bench.BenchmarkRow, workspace: str, seconds: float) -> Json:
+    figures, error = await bench.measure_load(server, row, workspace, seconds)
+    if error:
+        raise RuntimeError(f"wrong answer in {row.name}: {error}")
+    return figures
 
 
 async def measure_queue(system: str, python: str, peers: Path) -> Json:
@@ -153,7 +180,7 @@ async def measure_kill(build: CommitBuild, peers: Path) -> Json:
 
 @dataclass(slots=True)
 class TargetRounds:
-    """`rounds` has the groups of figures of each round, by the name of a build, a side or `BullMQ`."""
+    """`rounds` has the groups of figures of each round, by the name of a build, a side or a peer."""
 
     builds: list[CommitBuild]
     options: argparse.Namespace
@@ -170,8 +197,10 @@ class TargetRounds:
         for build in self.builds:
             steps += [(build.side, "limit", partial(measure_limit, build))] if build in self.first_builds else []
             steps.append((build.name, "commands", partial(measure_commands, build, self.options.seconds)))
+            steps.append((build.name, "pattern B", partial(measure_pattern_b, build, self.options.seconds)))
         queues = [(each.name, "claudebench", each.python) for each in self.builds]
-        queues.insert(len(queues) // 2, ("BullMQ", "bullmq", ""))
+        for peer in PEER_QUEUES:  # between the two sides, so that drift affects both alike
+            queues.insert(len(queues) // 2, (peer, peer, sys.executable))
         steps += [
             (name, "queue", partial(measure_queue, system, python, self.options.peers))
             for name, system, python in queues
@@ -196,9 +225,12 @@ class TargetRounds:
             print(f"{label} ({perf_counter() - started:.0f} s)", flush=True)
 
     def medians(self, build: CommitBuild) -> dict[str, float]:
-        figures = [_flatten(each, build) for each in self.rounds]
-        values = {target.key: [each[target.key] for each in figures if target.key in each] for target in TARGETS}
-        return {key: round(median(found), 3) for key, found in values.items() if found}
+        medians = {}
+        for target in TARGETS:
+            values = [_read_figure(each, build, target.key) for each in self.rounds]
+            if measured := [value for value in values if value is not None]:
+                medians[target.key] = round(median(measured), 3)
+        return medians
 
     def print_table(self) -> None:
         medians = [self.medians(build) for build in self.builds]
@@ -206,20 +238,26 @@ class TargetRounds:
         table = Table(f"medians of {len(self.rounds)} rounds", *names, "floor", "goal")
         for target in TARGETS:
             cells = (_format_cell(target, each[target.key]) if target.key in each else "" for each in medians)
-            table.add_row(target.name, *cells, *("" if x is None else f"{x:g}" for x in (target.floor, target.goal)))
+            table.add_row(target.name, *cells, *target.format_limits())
         Console(width=None if sys.stdout.isatty() else 160).print(table)
 
 
-def _flatten(round_: dict[str, Json], build: CommitBuild) -> dict[str, float]:
-    """Return the figures of a build in a round as `group.name`, with the ratios."""
+def _read_figure(round_: dict[str, Json], build: CommitBuild, key: str) -> float | None:
+    """Return a build's value for a key of `TARGETS`, or None if the round did not measure it."""
+    path, _, baseline = key.partition("/")
+    group, figure = path.split(".")
     groups = round_.get(build.side, {}) | round_.get(build.name, {})
-    found = {f"{group}.{name}": x for group, each in groups.items() for name, x in each.items() if x is not None}
-    for key, side in (("ratio", build.side), ("to_before", "before")):
-        if limit := round_.get(side, {}).get("limit"):
-            found |= {f"{name}.{key}": groups[name]["rate"] / limit["rate"] for name in LOADS if name in groups}
-    if "queue" in groups and (bullmq := round_.get("BullMQ", {}).get("queue")):
-        found |= {f"to_bullmq.{each.key}": groups["queue"][each.key] / bullmq[each.key] for each in BULLMQ_TARGETS}
-    return found
+    value: float | None = groups.get(group, {}).get(figure)
+    if value is None or not baseline:
+        return value
+    if baseline == build.side:  # a commit is not compared with itself
+        return None
+    if baseline == "limit":
+        divisors = groups.get("limit", {})
+    else:
+        column = f"before, {build.python_build}" if baseline == "before" else baseline
+        divisors = round_.get(column, {}).get(group, {})
+    return value / divisors[figure] if divisors else None
 
 
 def _format_cell(target: SpeedTarget, value: float) -> str:

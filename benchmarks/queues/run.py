@@ -22,13 +22,14 @@ import msgspec
 from benchmarks.queues.measure import WORKERS, measure, measure_recovery
 from benchmarks.queues.running import SystemFailed
 from benchmarks.queues.systems import PEERS, SYSTEMS, install, versions
-from benchmarks.queues.targets import BULLMQ_TARGETS
+from benchmarks.queues.targets import PEER_TARGETS
 from rich.console import Console
 from rich.table import Table
 
 from claudebench.bench.machine import describe_machine
 
 Json = dict[str, Any]
+FIGURES = ("cpu_ms", "done_per_s", "enqueued_per_s", "latency_ms")
 KILL_EVERY_S = 3.0  # the systems start one after another, because two cores cannot start all at once
 
 
@@ -79,20 +80,25 @@ def describe_recovery(result: Json) -> str:
 def summarise(results: list[Json]) -> Json:
     """Return the medians of the rounds of a system."""
     latencies = sorted(latency for result in results for latency in result["latencies_ms"])
-    medians = {target.key: median(result[target.key] for result in results) for target in BULLMQ_TARGETS}
+    medians = {figure: median(result[figure] for result in results) for figure in FIGURES}
     repeated = sum(result["repeated"] for result in results)
     return medians | {"latency_p99_ms": latencies[len(latencies) * 99 // 100], "repeated": repeated}
 
 
-def compare_with_bullmq(rounds: list[Json]) -> dict[str, float]:
-    """Return the median of each ratio of ClaudeBench to BullMQ in the same round; nothing unless both ran."""
-    ours, theirs = ({r["round"]: r for r in rounds if r["system"] == name} for name in ("claudebench", "bullmq"))
-    both = ours.keys() & theirs.keys()
-    return {each.key: median(ours[n][each.key] / theirs[n][each.key] for n in both) for each in BULLMQ_TARGETS if both}
+def compare_with_peers(rounds: list[Json]) -> dict[str, float]:
+    """Return the median ratio for each of `PEER_TARGETS`, from the rounds in which both systems ran."""
+    ours = {result["round"]: result for result in rounds if result["system"] == "claudebench"}
+    ratios = {}
+    for target in PEER_TARGETS:
+        figure, peer = target.key.split("/")
+        theirs = [result for result in rounds if result["system"] == peer and result["round"] in ours]
+        if theirs:
+            ratios[target.key] = median(ours[result["round"]][figure] / result[figure] for result in theirs)
+    return ratios
 
 
 def print_tables(report: Json) -> None:
-    """Print the figures of each system, its recovery, and the ratios to BullMQ."""
+    """Print the figures of each system, its recovery, and the ratios to the peers."""
     figures = Table("System", "enqueued/s", "done/s", "idle to start: p50, p99 ms", "CPU ms a task", "repeated")
     for name, row in report["summary"].items():
         rates = (f"{row[key]:,.0f}" for key in ("enqueued_per_s", "done_per_s"))
@@ -101,10 +107,10 @@ def print_tables(report: Json) -> None:
     recovery = Table("System", "started again after kill -9", "its default")
     for name, result in report["recovery"].items():
         recovery.add_row(name, describe_recovery(result), SYSTEMS[name].recovery)
-    ratios = Table("ClaudeBench / BullMQ", "ratio", "floor", "goal", "met")
-    for target in BULLMQ_TARGETS if report["ratios"] else ():
-        ratio = report["ratios"][target.key]
-        ratios.add_row(target.name, f"{ratio:.2f}", f"{target.floor:g}", f"{target.goal:g}", target.level_met(ratio))
+    ratios = Table("ClaudeBench", "ratio", "floor", "goal", "met")
+    for target in PEER_TARGETS:
+        if ratio := report["ratios"].get(target.key):
+            ratios.add_row(target.name, f"{ratio:.2f}", *target.format_limits(), target.level_met(ratio))
     console = Console(width=None if sys.stdout.isatty() else 150)
     console.print(*(table for table in (figures, recovery, ratios) if table.rows))
     cpu_ms = {name: row["cpu_ms"] for name, row in report["summary"].items() if name != "bullmq"}
@@ -142,7 +148,7 @@ def main() -> None:
         "machine": msgspec.to_builtins(machine),
         "versions": peers,
         "summary": {name: summarise(results) for name, results in by_system.items() if results},
-        "ratios": compare_with_bullmq(rounds),
+        "ratios": compare_with_peers(rounds),
         "recovery": asyncio.run(kill_workers(options, errors)) if options.kill else {},
         "errors": errors,
         "rounds": rounds,

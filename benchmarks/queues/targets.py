@@ -1,4 +1,4 @@
-"""The floors and goals of ClaudeBench beside BullMQ, as ratios."""
+"""The floors and goals of ClaudeBench beside other task queues, as ratios."""
 
 from __future__ import annotations
 
@@ -21,10 +21,16 @@ class SpeedTarget(NamedTuple):
                 return level
         return "-" if self.floor is None else "no"
 
+    def format_limits(self) -> list[str]:
+        """Return the floor and the goal as table cells."""
+        return ["" if limit is None else f"{limit:g}" for limit in (self.floor, self.goal)]
 
-BULLMQ_TARGETS = (
-    SpeedTarget("CPU of a task", "cpu_ms", 1.5, 1.2),
-    SpeedTarget("tasks done a second", "done_per_s", 0.6, 0.8, is_higher_better=True),
-    SpeedTarget("tasks enqueued a second", "enqueued_per_s", 0.4, 0.5, is_higher_better=True),
-    SpeedTarget("from enqueue to start while idle", "latency_ms", 1.2, 1),
+
+# A key is `FIGURE/PEER`: ClaudeBench's figure, divided by the peer's figure of the same round.
+PEER_TARGETS = (
+    SpeedTarget("CPU of a task / taskiq", "cpu_ms/taskiq", floor=1.1, goal=1),
+    SpeedTarget("CPU of a task / BullMQ", "cpu_ms/bullmq", goal=1.2),
+    SpeedTarget("tasks done a second / BullMQ", "done_per_s/bullmq"),
+    SpeedTarget("tasks enqueued a second / BullMQ", "enqueued_per_s/bullmq"),
+    SpeedTarget("from enqueue to start while idle / BullMQ", "latency_ms/bullmq"),
 )

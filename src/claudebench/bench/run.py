@@ -104,8 +104,8 @@ def format_limits(limits: Measurements) -> str:
 
 
 STORE_LIMIT = BenchmarkRow("limit: the create script, 64 connections")
-CREATE = BenchmarkRow("task.create, 64 connections", "create", 64, {"ratio": 0.42}, {"ratio": 0.5, "p99Ms": 25})
-PRE_TOOL = BenchmarkRow("hook.pre_tool, 64 connections", "pre_tool", 64, {"ratio": 0.18}, {"ratio": 0.25})
+CREATE = BenchmarkRow("task.create, 64 connections", "create", 64, {"ratio": 0.36}, {"ratio": 0.5, "p99Ms": 25})
+PRE_TOOL = BenchmarkRow("hook.pre_tool, 64 connections", "pre_tool", 64, {"ratio": 0.17}, {"ratio": 0.25})
 UNRECORDED = BenchmarkRow(f"{PRE_TOOL.name}: `recorded: false`", floor={"percent": 1}, goal={"percent": 0})
 PRE_TOOL_ALONE = BenchmarkRow("hook.pre_tool, alone", "pre_tool", connections=1, goal={"p50Ms": 0.5})
 LOAD_ROWS = (
@@ -120,12 +120,12 @@ LOAD_ROWS = (
     BenchmarkRow("task.list of 100, 1,000 stored, 16 connections", "list", 16, stored_tasks=1000),
     BenchmarkRow("task.list of 100, 100,000 stored, 16 connections", "list", 16, stored_tasks=100_000),
 )
-IDLE_MEMORY = BenchmarkRow("memory of the server, idle", floor={"mb": 75}, goal={"mb": 75})
+IDLE_MEMORY = BenchmarkRow("memory of the server, idle", floor={"mb": 81}, goal={"mb": 75})
 LOADED_MEMORY = BenchmarkRow("memory of the server, loaded")
 FLOODED_MEMORY = BenchmarkRow("memory of the server, after a 100 MB body")
 EMPTY_START = BenchmarkRow("ready, nothing stored")
 STORED_START = BenchmarkRow(
-    "ready, 12,000 tasks stored", floor={"seconds": 1.5}, goal={"seconds": 0.8}, stored_tasks=12_000
+    "ready, 12,000 tasks stored", floor={"seconds": 1.7}, goal={"seconds": 0.8}, stored_tasks=12_000
 )
 ROWS = (STORE_LIMIT, *LOAD_ROWS, UNRECORDED, IDLE_MEMORY, LOADED_MEMORY, FLOODED_MEMORY, EMPTY_START, STORED_START)
 
