@@ -1,12 +1,17 @@
-"""How the small programs wait for a server that takes long."""
+"""How the small programs wait for a server that takes long, and keep their connections."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING
 
 import pytest
 
 from claudebench.agents.programs import light_http
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
 
@@ -43,3 +48,35 @@ async def test_a_frozen_server_ends_the_wait(monkeypatch: pytest.MonkeyPatch) ->
     """A program does not wait for a server that accepts connections and answers nothing."""
     with pytest.raises(OSError, match=r"complete response|reset"):
         await post_to(monkeypatch, answers_pings=False)
+
+
+async def test_a_connection_is_kept_until_the_server_closes_it() -> None:
+    """Requests share a connection, which a late abort leaves open. A closed one is replaced without an error."""
+    connections: list[asyncio.StreamWriter] = []
+    aborts: list[Callable[[], None]] = []
+    kept = light_http.KeptConnections()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(writer)
+        with closing(writer), suppress(asyncio.IncompleteReadError):
+            while b"last" not in await reader.readuntil(b"}"):
+                writer.write(RESPONSE)
+            writer.write(RESPONSE.replace(b"OK", b"OK\r\nConnection: close"))
+            await reader.read()
+
+    async def send(body: bytes) -> None:
+        response = await asyncio.to_thread(light_http.post, url, body, {}, 60, begin_wait=aborts.append, kept=kept)
+        assert response == (200, b"{}")
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/hooks"
+        await send(b"{}")
+        aborts[0]()
+        await send(b"{}")
+        (first,) = connections
+        first.close()
+        await first.wait_closed()
+        await send(b"{last}")
+
+        assert kept.take() is None
+        await connections[1].wait_closed()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 import socket
+import subprocess
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +24,7 @@ from claudebench.agents.programs.light_http import post
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable
+    from collections.abc import AsyncIterator, Awaitable, Iterator
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -236,6 +238,39 @@ async def test_ctrl_c_is_for_the_agent(tmp_path: Path, server: Server) -> None:
         await client.request("ping")
         client.process.send_signal(signal.SIGINT)
         assert await client.request("ping") == {}
+
+
+@contextmanager
+def start_and_ping(folder: Path, agent: str, group: int | None) -> Iterator[subprocess.Popen[bytes]]:
+    """Start the program in a process group. Unlike asyncio, this does not collect its exit status early."""
+    program = [sys.executable, "-I", "-S", mcp_stdio.__file__, "--agent", agent, "--url", AWAY]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(program, 0, stdin=pipe, stdout=pipe, env={"HOME": folder}, process_group=group) as process:
+        assert process.stdin
+        assert process.stdout
+        process.stdin.write(b'{"id": 1, "method": "ping"}\n')
+        process.stdout.readline()
+        yield process
+
+
+async def test_codex_finds_the_group_empty(tmp_path: Path) -> None:
+    """After SIGTERM, the process group is empty before the exit status is collected. Codex would wait 2 s for that."""
+    with start_and_ping(tmp_path, "codex", group=0) as process:
+        os.killpg(process.pid, signal.SIGTERM)
+        assert process.stdout
+        process.stdout.read()
+
+        with pytest.raises(ProcessLookupError):
+            os.killpg(process.pid, 0)
+
+
+async def test_the_first_signal_of_claude_code_is_enough(tmp_path: Path) -> None:
+    """SIGINT from Claude Code ends the program, which has left the process group that receives Ctrl-C."""
+    with start_and_ping(tmp_path, "claude-code", group=None) as process:
+        assert os.getpgid(process.pid) != os.getpgrp()
+        process.send_signal(signal.SIGINT)
+
+    assert process.returncode == -signal.SIGINT
 
 
 async def test_a_newer_client(tmp_path: Path, server: Server) -> None:

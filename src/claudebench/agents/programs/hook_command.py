@@ -34,6 +34,7 @@ from claudebench.agents.programs.light_json import decode, encode
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from typing import NoReturn
 
 TIMEOUT_S = 10.0
 STDIN_BYTES_MAX = 64 * EVENT_BYTES_MAX
@@ -48,7 +49,15 @@ FIRST_EVENTS = (b'"SessionStart"', b'"UserPromptSubmit"', b'"BeforeAgent"')  # t
 BLOCKED = 2  # the exit code that denies a call in every agent
 
 
-def main(arguments: list[str]) -> int:
+def main(arguments: list[str]) -> NoReturn:
+    """Handle the hook event on standard input, and exit."""
+    code = _handle_event(arguments)
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)  # the agent waits, and the interpreter's cleanup would take a tenth of this program's time
+
+
+def _handle_event(arguments: list[str]) -> int:
     """Handle the hook event on standard input, and return the exit code."""
     options = dict(zip(arguments[::2], arguments[1::2], strict=False))
     agent = options.get("--agent", "")
@@ -172,4 +181,4 @@ def _deny(agent: str, reason: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main(sys.argv[1:])

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from _socket import SHUT_RDWR, SOCK_STREAM, getaddrinfo, socket
+from _socket import MSG_PEEK, SHUT_RDWR, SOCK_STREAM, getaddrinfo, socket
 from _thread import allocate_lock, start_new_thread
 from time import monotonic
 
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 DEFAULT_URL = "http://127.0.0.1:7420"
 CONNECT_WITHIN_S = 3.0
+KEEP_IDLE_S = 60.0  # the server closes an idle connection after 75 s
+QUICK_RESPONSE_S = 0.05  # most responses arrive sooner, and need no thread that pings
 PING_EVERY_S = 5.0
 PING_WITHIN_S = 5.0
 APPROVAL_WAIT_S = 300
@@ -54,11 +56,13 @@ def post(
     token_file: str = "",
     *,
     begin_wait: Callable[[Callable[[], None]], object] = lambda _: None,
+    kept: KeptConnections | None = None,
 ) -> tuple[int, bytes]:
     """Send a POST request, and return the status and body of the response, which must arrive within `timeout_s`.
 
     The server can take minutes, for example until a user has answered. Meanwhile, it must answer `/ping`.
     `begin_wait` is called once the request is sent. It receives a function with which another thread can abort it.
+    With `kept`, an unencrypted connection stays open for the next request.
 
     On this machine, any user can listen on the port of a stopped server. Only a server of the same user or of root
     receives requests.
@@ -76,40 +80,91 @@ def post(
         headers = {**headers, "Authorization": f"Bearer {_read_token(token_file)}"}
     if scheme == "https":
         return _post_encrypted(host, f"/{path}", body, headers, timeout_s, token_file=token_file, begin_wait=begin_wait)
-    lines = [f"POST /{path} HTTP/1.1", f"Host: {host}", f"Content-Length: {len(body)}", "Connection: close"]
-    lines += [f"{name}: {value}" for name, value in {"Content-Type": "application/json", **headers}.items()]
+    lines = [f"POST /{path} HTTP/1.1", f"Host: {host}", f"Content-Length: {len(body)}"]
+    usual_headers = {"Connection": "keep-alive" if kept else "close", "Content-Type": "application/json"}
+    lines += [f"{name}: {value}" for name, value in {**usual_headers, **headers}.items()]
+    reused = kept.take() if kept else None
     try:
-        connection = _connect(host)
+        connection = reused or _connect(host)
     except OSError as error:
         raise ConnectionRefusedError(f"{host} cannot be reached: {error}") from error
     until_s = monotonic() + timeout_s
+    is_reusable = False
     try:
         connection.settimeout(timeout_s)
-        _check_server_user(connection, host, until_s, has_token=bool(token_file))
+        if not reused:
+            _check_server_user(connection, host, until_s, has_token=bool(token_file))
         connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
         # The watchdog pings the server from another thread, and aborts the read if a ping fails.
         with _PingWatchdog(connection, lambda: _ping(host)) as watchdog:
             begin_wait(watchdog.end)
-            return _read_response(connection, until_s)
+            if _is_silent(connection, QUICK_RESPONSE_S):
+                watchdog.start()
+            head, reply = _read_response(connection, until_s)
+        is_reusable = b"\r\nconnection: close" not in head.lower()
+        return int(head[9:12]), reply  # after `HTTP/1.1 `
     finally:
-        connection.close()
+        if kept and is_reusable:
+            kept.put(connection)
+        else:
+            connection.close()
+
+
+class KeptConnections:
+    """The idle connections to one server, shared by the threads of a program."""
+
+    def __init__(self) -> None:
+        self._idle: list[tuple[socket, float]] = []  # each with the time at which it expires
+        self._lock = allocate_lock()
+
+    def put(self, connection: socket) -> None:
+        with self._lock:
+            self._idle.append((connection, monotonic() + KEEP_IDLE_S))
+
+    def take(self) -> socket | None:
+        """Return a connection that is still open, if there is one."""
+        with self._lock:
+            while self._idle:
+                connection, expires_s = self._idle.pop()
+                try:
+                    if monotonic() < expires_s and _is_silent(connection, wait_s=0):
+                        return connection
+                except OSError:
+                    pass  # the server has crashed
+                connection.close()
+        return None
+
+
+def _is_silent(connection: socket, wait_s: float) -> bool:
+    """Whether a connection stays open and receives nothing for this time. Raise OSError if it was reset."""
+    connection.settimeout(wait_s)
+    try:
+        connection.recv(1, MSG_PEEK)
+    except (BlockingIOError, TimeoutError):
+        return True
+    return False
 
 
 class _PingWatchdog:
     """Shuts a connection down if `ping` fails while a response is awaited, so that the wait ends."""
 
     def __init__(self, connection: socket, ping: Callable[[], object]) -> None:
-        self._connection = connection
+        self._connection: socket | None = connection
         self._ping = ping
         self._held_while_waiting = allocate_lock()  # releasing it stops the thread that pings
+        self._ending = allocate_lock()
 
     def __enter__(self) -> Self:
         self._held_while_waiting.acquire()
-        start_new_thread(self._run, ())
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._held_while_waiting.release()
+        with self._ending:
+            self._held_while_waiting.release()
+            self._connection = None  # it may serve another request, which a late `end` must not abort
+
+    def start(self) -> None:
+        start_new_thread(self._run, ())
 
     def _run(self) -> None:
         """Ping the server until the wait for its response is over, and abort that wait if a ping fails."""
@@ -122,8 +177,10 @@ class _PingWatchdog:
 
     def end(self) -> None:
         """Shut the connection down, which interrupts the thread that waits for the response."""
-        try:  # noqa: SIM105 - contextlib is slow to import
-            self._connection.shutdown(SHUT_RDWR)
+        try:
+            with self._ending:
+                if self._connection:
+                    self._connection.shutdown(SHUT_RDWR)
         except OSError:
             pass  # the response has just arrived
 
@@ -215,8 +272,8 @@ def _listening_user(address: str, port: int) -> int | None:
     return int.from_bytes(reply[80:84], sys.byteorder)  # inet_diag_msg.idiag_uid
 
 
-def _read_response(connection: socket, until_s: float) -> tuple[int, bytes]:
-    """Read one HTTP response before the deadline `until_s`, and return its status and body."""
+def _read_response(connection: socket, until_s: float) -> tuple[bytes, bytes]:
+    """Read one HTTP response before the deadline `until_s`, and return its head and body."""
     received = bytearray()
     size = 0  # of the whole response; 0 until the headers are complete
     while not size or len(received) < size:
@@ -231,7 +288,7 @@ def _read_response(connection: socket, until_s: float) -> tuple[int, bytes]:
             if head_size >= 0:
                 size = head_size + len(HEAD_END) + _body_size(bytes(received[:head_size]))
     head, _, body = bytes(received).partition(HEAD_END)
-    return int(head[9:12]), body  # after `HTTP/1.1 `
+    return head, body
 
 
 def _body_size(head: bytes) -> int:
@@ -271,6 +328,7 @@ def _post_encrypted(
         connection.request("POST", path, body, {"Content-Type": "application/json", **headers})
         with _PingWatchdog(connection.sock, ping) as watchdog:
             begin_wait(watchdog.end)
+            watchdog.start()
             response = connection.getresponse()
         return response.status, response.read(BODY_BYTES_MAX)
     except HTTPException as error:

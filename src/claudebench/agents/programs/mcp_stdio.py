@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import sys
-from _signal import SIG_IGN, SIGINT, signal  # type: ignore[import-not-found] # `signal` takes 5 ms
 from _thread import allocate_lock, start_new_thread
 from time import monotonic
 
@@ -23,6 +22,8 @@ from claudebench.agents.programs.light_http import (
     DEFAULT_URL,
     EVENT_BYTES_MAX,
     PROXY_FAILURES,
+    KeptConnections,
+    is_local,
     post,
     post_event,
     quote,
@@ -32,6 +33,7 @@ from claudebench.agents.programs.light_http import (
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.agents.programs.outage import CALL_EVENTS, TOO_LARGE, Outage
 from claudebench.agents.programs.server_start import ServerStarter
+from claudebench.agents.programs.stop_signals import handle_stop_signals
 from claudebench.agents.programs.transcript_watch import USAGE_EVENT, TranscriptWatch
 
 TYPE_CHECKING = False
@@ -85,6 +87,8 @@ class StdioServer:
         self._abort_by_request: dict[str, Callable[[], None] | None] = {}
         self._headers = {**session_headers(agent), **workspace_header(url, token_file)}
         self._starter = ServerStarter(data_dir)
+        # A proxy or a tunnel can drop an idle connection without notice.
+        self._hook_connections = KeptConnections() if is_local(url) and not token_file else None
         self._watch = TranscriptWatch(lambda event: self._decide(event, trace={}, request_id=USAGE_EVENT))
 
     def keep_server_running(self) -> None:
@@ -164,11 +168,12 @@ class StdioServer:
             self._abort_by_request[request_id] = abort
 
         request = (f"{self._url}{path}", body, {**self._headers, **headers}, within_s, self._token_file)
+        is_hook = path != "/mcp"
         try:
             try:
-                return post(*request, begin_wait=begin_wait)
+                return post(*request, begin_wait=begin_wait, kept=self._hook_connections if is_hook else None)
             except OSError as error:  # a hook can be repeated after a crash, but a tool may have taken effect
-                is_repeatable = isinstance(error, ConnectionRefusedError) or path != "/mcp"
+                is_repeatable = isinstance(error, ConnectionRefusedError) or is_hook
                 if not is_repeatable or not self._starter.may_help(error) or self._is_cancelled(request_id):
                     raise
                 if problem := self._starter.ensure_running(self._url):
@@ -402,8 +407,8 @@ def main(arguments: list[str]) -> None:
     options = OPTIONS | dict(zip(arguments[::2], arguments[1::2], strict=False))
     if len(arguments) % 2 or len(options) > len(OPTIONS):
         sys.exit("usage: mcp_stdio.py --agent NAME [--url URL] [--token-file FILE] [--data-dir DIR]")
-    if not sys.stdin.isatty():  # Ctrl-C is for the agent, and Codex does not start this program again
-        signal(SIGINT, SIG_IGN)
+    if not sys.stdin.isatty():
+        handle_stop_signals(options["--agent"])
     server = StdioServer(options["--agent"], options["--url"], options["--token-file"], options["--data-dir"])
     server.keep_server_running()
     server.watch_transcript()
