@@ -182,6 +182,10 @@ class App:
             with suppress(OSError):
                 self.data_dir.update_lock_file(url=None)
 
+    def has_workspace(self, name: str) -> bool:
+        """Return whether this is the full name of a workspace that the server knows."""
+        return self.ready and self.services.by_type[Workspaces].is_known(name)
+
     def resolve_workspace(self, name: str, identity: Identity) -> str:
         """Return the full name of the workspace in a URL, or the default workspace of the caller for ''.
 
@@ -192,6 +196,8 @@ class App:
         """
         if not name:
             return identity.workspaces[0] if identity.workspaces else self.settings.workspace
+        if not identity.workspaces and self.has_workspace(name):
+            return name
         bare = name.removesuffix(EXACT)  # this suffix marks a name that must not be expanded
         may_be_short = bare == name
         if not is_workspace(bare):

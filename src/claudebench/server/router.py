@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, quote
 from weakref import WeakValueDictionary
 
+import msgspec
 from msgspec.structs import replace
 
 from claudebench.core.cluster.ping import PING_PATH, SERVER_HEADER
@@ -34,6 +35,8 @@ from claudebench.server.transports.file_watches import FileWatches
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from claudebench.server.app import App
     from claudebench.server.transports.access_policy import GrantAccess
     from claudebench.server.transports.http import HttpRequest
@@ -44,6 +47,14 @@ POST_PATHS = frozenset({"/rpc", MCP_PATH, SESSION_PATH})
 STREAM_PATHS = frozenset({websocket.PATH, sse.PATH})
 ALIVE = HttpResponse(200, b'{"status":"alive"}')
 INVALID_WORKSPACE = "/"  # not a valid name, so it is rejected later
+
+
+class RequestRoute(msgspec.Struct, frozen=True):
+    """The parts of `/w/{workspace}/...`: the workspace ('' for the default) and the remaining path."""
+
+    workspace: str
+    path: str
+    is_hook: bool
 
 
 class RequestRouter:
@@ -68,7 +79,8 @@ class RequestRouter:
             if request.path == PING_PATH:
                 return self._answer_ping(request)
             self._access_control.check_headers(request)
-            workspace, path = _split_workspace(request.path)
+            route = _find_route(request.path)
+            path = route.path
             if request.is_upgrade:
                 websocket.add_subprotocol_token(request)
             if b"authorization" in request.headers:
@@ -76,13 +88,13 @@ class RequestRouter:
             elif request.protocol.may_be_sandboxed:
                 await request.protocol.trace_client()
             if request.method == "GET" and _is_stream(request, path):
-                await self._serve_stream(request, workspace, path)
+                await self._serve_stream(request, route.workspace, path)
                 return None
-            if not path.startswith(HOOKS_PREFIX):
+            if not route.is_hook:
                 self.http_connections.check_limit()
             if request.method == "POST":
-                return await self._answer_post(request, workspace, path)
-            return await self._answer_get(request, workspace, path)
+                return await self._answer_post(request, route)
+            return await self._answer_get(request, route.workspace, path)
         except ClaudeBenchError as error:
             return _error_response(request, error)
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the last resort
@@ -138,16 +150,19 @@ class RequestRouter:
         is_local = not identity.address  # only the server's user on loopback has no address
         if not is_local:
             connection = ClientConnection(connection.closed, connection.begin_wait, is_direct=False)
-        sessions = app.services[SessionDirectory]
+        sessions = app.services.by_type[SessionDirectory]
         usage = app.services.by_type[UsageCounter]
         return CallerAccess(app.dispatcher, sessions, usage, workspace, identity, request.address, is_local, connection)
 
-    async def _answer_post(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
+    async def _answer_post(self, request: HttpRequest, route: RequestRoute) -> HttpResponse:
         """Authenticate a POST request, and run its command or hook event in a trace span.
 
         A failed authentication is raised only when the transport calls `grant_access`, so that each transport can
         report it in its own format.
         """
+        app = self._app
+        path = route.path
+        workspace = route.workspace
         if path in STREAM_PATHS:
             raise _not_allowed(path, "GET")
         http.require_json(request.headers)
@@ -156,62 +171,61 @@ class RequestRouter:
             return await self._access_control.create_login_code(request)
         try:
             identity: Identity | Unauthorized = self._access_control.find_identity(request, path)
-            is_authenticated = True
         except Unauthorized as error:  # `grant_access` raises it after the body was read
             identity = error
-            is_authenticated = False
-        body_reader = self._body_reader if is_authenticated else self._unauthenticated_body_reader
-        if workspace and self._app.ready and is_authenticated:
-            await self._app.services[Workspaces].load(workspace)
-        full_name = workspace
-
-        def grant_access() -> CallerAccess:
-            """Return the caller's access and note the workspace's full name, or raise the failed authentication."""
-            nonlocal full_name
-            if isinstance(identity, Unauthorized):
-                self._ready_app()  # a starting server does not know its members yet
-                self._access_control.record_denied(identity, "token", request)
-                raise identity
-            full_name = self._app.resolve_workspace(workspace, identity)
-            return self._access(full_name, identity, request)
-
-        traceparent = request.headers.get(b"traceparent", b"").decode("latin-1")
-        with self._app.tracer.begin("request", f"POST {path}", traceparent) as span:
+            body_reader = self._unauthenticated_body_reader
+        else:
+            body_reader = self._body_reader
+            if workspace and app.ready and not app.has_workspace(workspace):
+                await app.services[Workspaces].load(workspace)
+        grant_access = partial(self._grant_access, request, workspace, identity)
+        traceparent = request.headers[b"traceparent"].decode("latin-1") if b"traceparent" in request.headers else ""
+        with app.tracer.begin("request", f"POST {path}", traceparent) as span:
             try:
-                response = await self._run_command(request, path, body_reader, grant_access)
+                if route.is_hook:
+                    response = await self._run_hook(request, path, body_reader, grant_access)
+                else:
+                    self._check_command_path(path)
+                    body = request.small_body() or await body_reader.read(request)
+                    response = await _run_command(request, path, body, grant_access)
             except ClaudeBenchError as error:
                 response = http.problem_response(error)
                 span.fail(error.code)
-            if workspace and len(full_name) > len(workspace):
+            headers = response.headers
+            if workspace and len(request.workspace) > len(workspace):
                 # The URL named the workspace without its hash suffix. Send the full name for later requests.
-                response = replace(
-                    response, headers=(*response.headers, (b"claudebench-workspace", full_name.encode()))
-                )
-            return http.add_trace(response, span.trace_id)
+                headers += ((b"claudebench-workspace", request.workspace.encode()),)
+            if trace_id := span.trace_id:  # for `claudebench server trace`
+                headers += ((http.TRACE_HEADER, trace_id.encode()),)
+            return HttpResponse(response.status, response.body, headers)
 
-    async def _run_command(
+    def _grant_access(self, request: HttpRequest, workspace: str, identity: Identity | Unauthorized) -> CallerAccess:
+        """Return the caller's access and note the workspace's full name, or raise the failed authentication."""
+        if not isinstance(identity, Identity):
+            self._ready_app()  # a starting server does not know its members yet
+            self._access_control.record_denied(identity, "token", request)
+            raise identity
+        request.workspace = self._app.resolve_workspace(workspace, identity)
+        return self._access(request.workspace, identity, request)
+
+    def _run_hook(
         self, request: HttpRequest, path: str, body_reader: http.BodyReader, grant_access: GrantAccess
-    ) -> HttpResponse:
-        """Pass a POST request to the transport for its path: hooks, JSON-RPC, MCP or REST."""
+    ) -> Awaitable[HttpResponse]:
+        """Pass a hook event to its transport, which reports even an unreadable body in the agent's format."""
         headers = request.headers
-        if path.startswith(HOOKS_PREFIX):
-            adapter = hooks.find_adapter(path.removeprefix(HOOKS_PREFIX))
-            sender = hooks.read_sender(headers, request.query)
-            body = body_reader.read(request)
-            return await hooks.answer(adapter, sender, headers, body, grant_access, watches=self._file_watches)
+        adapter = hooks.find_adapter(path.removeprefix(HOOKS_PREFIX))
+        sender = hooks.read_sender(headers, request.query)
+        body = body_reader.read(request)
+        return hooks.answer(adapter, sender, headers, body, grant_access, watches=self._file_watches)
+
+    def _check_command_path(self, path: str) -> None:
+        """Refuse a POST request before its body is read, unless the server can run commands at its path."""
         if path in GET_PATHS:
             raise _not_allowed(path, "GET, HEAD")
         # Raise Unavailable if the server is still starting, or is too old for the store.
         self._ready_app()
-        if path == "/rpc":
-            return await jsonrpc.answer(await body_reader.read(request), grant_access, headers)
-        if path == MCP_PATH:
-            return await mcp.answer(await body_reader.read(request), grant_access, headers)
-        if not rest.is_command_path(path):
+        if path not in POST_PATHS and not rest.is_command_path(path):
             raise NotFound(f"no resource at {path[:100]}")
-        # The URL's prefix before the command's path.
-        root = request.path[: -len(path)]
-        return await rest.answer(path, root, headers, await body_reader.read(request), grant_access)
 
     async def _answer_page(self, request: HttpRequest, workspace: str, path: str) -> HttpResponse:
         """Return a dashboard page, or a page that refuses access if the request is not authorised."""
@@ -314,6 +328,17 @@ class RequestRouter:
         return response
 
 
+def _run_command(request: HttpRequest, path: str, body: bytes, grant_access: GrantAccess) -> Awaitable[HttpResponse]:
+    """Pass a POST request to the transport for its path: JSON-RPC, MCP or REST."""
+    if path == "/rpc":
+        return jsonrpc.answer(body, grant_access, request.headers)
+    if path == MCP_PATH:
+        return mcp.answer(body, grant_access, request.headers)
+    # The URL's prefix before the command's path.
+    root = request.path[: -len(path)]
+    return rest.answer(path, root, request.headers, body, grant_access)
+
+
 def _is_command(app: App, path: str) -> bool:
     try:
         return bool(rest.find_command(app.dispatcher.registry, path))
@@ -354,9 +379,11 @@ def _upgrade_required(path: str, method: str) -> Refused:
     return _not_allowed(path, "GET")
 
 
-def _split_workspace(path: str) -> tuple[str, str]:
-    """Split `/w/{workspace}/...` into the workspace ('' for the default) and the remaining path."""
-    if not path.startswith("/w/"):
-        return "", path
-    workspace, _, rest = path.removeprefix("/w/").partition("/")
-    return workspace or INVALID_WORKSPACE, f"/{rest}"
+@lru_cache(maxsize=http.URLS_CACHED)
+def _find_route(path: str) -> RequestRoute:
+    workspace = ""
+    if path.startswith("/w/"):
+        name, _, rest = path.removeprefix("/w/").partition("/")
+        workspace = name or INVALID_WORKSPACE
+        path = f"/{rest}"
+    return RequestRoute(workspace, path, is_hook=path.startswith(HOOKS_PREFIX))

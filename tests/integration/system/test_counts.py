@@ -27,7 +27,7 @@ from claudebench import Job, Worker
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.testing import Server, serve
+from claudebench.testing import RawClient, Server, serve
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -41,6 +41,8 @@ COMMAND = "scripts/test tests/integration/system/test_counts.py --counts"
 RUNS = 25
 GROWTH_MAX = 0.05
 FALL_MAX = 0.10
+BALLOTS = {"ada": "yes", "bob": "no", "eve": "yes"}
+VIEWS = [{"subject": peer, "status": "reachable"} for peer in ("bob", "eve")]
 
 
 def usual_counts(runs: list[Counter[str]]) -> Counter[str]:
@@ -119,6 +121,12 @@ def enqueue_batch(number: int) -> list[object]:
     return [{**call, "id": each, "metadata": {"idempotencyKey": f"{number}-{each}"}} for each in range(16)]
 
 
+async def hold_vote(client: RawClient, decision: str) -> None:
+    """Cast the ballot that opens a vote, one that is only counted, and the one that decides it."""
+    for voter, value in BALLOTS.items():
+        await client.call("system.quorum.vote", decision=decision, electorate=[*BALLOTS], instanceId=voter, value=value)
+
+
 async def count_operations(folder: Path) -> dict[str, Counter[str]]:
     """Return the calls by function, and the store commands by name, of each operation."""
     async with (
@@ -137,6 +145,8 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
             agent = await AgentSession(client).join()
             line = "git diff --stat -- src/cart{}.py | head -20"
             await meter.measure("tool call", lambda n: agent.run(line.format(n), tool_use_id=f"call-{n}"))
+            await meter.measure("fleet.report", lambda _: client.call("fleet.report", observer="ada", views=VIEWS))
+            await meter.measure("vote of three", lambda n: hold_vote(client, f"release-{n}"))
         finally:
             await store.close()
     return meter.counts
@@ -145,7 +155,7 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
 async def test_counts_do_not_grow(
     tmp_path: Path, pytestconfig: pytest.Config, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No count of `task.create`, a batch, a tool call or a worker's task is 5 % above the recorded one."""
+    """No count of `task.create`, a batch, a report, a vote, a tool call or a worker's task is 5 % above the recorded one."""
     # What other tests of this process may have left, and what would give the worker more to do.
     monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)
     monkeypatch.setattr(logging.getLogger("claudebench.worker"), "disabled", True)

@@ -77,7 +77,7 @@ class HybridStrategy:
         quotas = demand.quotas
         now_s = self._clock()
         single = self.quotas.get(quotas[0]) if len(quotas) == 1 else None
-        is_counted = single is not None and single.take_free(now_s)  # nearly all calls fit into the free share
+        is_counted = single is not None and (single.take_free(now_s) or single.take_spare())  # nearly all calls
         if quotas and not is_counted:
             if single or all(map(can_be_leased, quotas)):
                 leased = [self.quotas.get(quota) or self._add(quota, now_s) for quota in quotas]

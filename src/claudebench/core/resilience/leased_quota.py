@@ -63,6 +63,13 @@ class LeasedQuota:
         self.full_at_s = full_at_s
         return True
 
+    def take_spare(self) -> bool:
+        """Take a leased call, or return False if so few are left that `take` may have to lease more."""
+        if self.calls <= self.held_max // 2:
+            return False
+        self.calls -= 1
+        return True
+
     def has_call(self, now_s: float) -> bool:
         """Return whether a call can be taken now. If the next turn has begun, first make its calls available."""
         if self.next_calls and now_s >= self.next_at_s:

@@ -39,8 +39,8 @@ _KEY_FORM = "text of 1 to 256 characters that does not start with batch:"
 # The server gives such keys to the items of batches. A caller that used one first would make the item fail.
 IdempotencyKey = Annotated[str, Meta(min_length=1, max_length=256, pattern="^(?!batch:)", extra={"form": _KEY_FORM})]
 
-_SPACED_COLON = re.compile(rb'"\s+:')
-_UNUSUAL_ESCAPE = re.compile(rb"\\u00(00|22|3[aA])")  # NUL, quote and colon
+_UNUSUAL_ESCAPE = re.compile(rb"\\u00(00|3[aA])")  # NUL and colon
+_BACKSLASH = ord("\\")
 _ONE_BRACKET = bytes.maketrans(b"{}", b"[]")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'[]{},"'))
 
@@ -127,7 +127,8 @@ def check_body(body: bytes) -> None:
             body.decode()
     except UnicodeDecodeError as error:
         raise ParseError(f"the body is not UTF-8: {error.reason} at byte {error.start}") from None
-    if body.count(b"[") + body.count(b"{") <= DEPTH_MAX and body.count(b",") < VALUES_MAX:
+    has_few_commas = len(body) < VALUES_MAX or body.count(b",") < VALUES_MAX
+    if has_few_commas and body.count(b"[") + body.count(b"{") <= DEPTH_MAX:
         return  # too few brackets and commas to exceed a limit
     # Brackets and commas in strings do not count. Without escapes, every second piece between quotes is a string.
     unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
@@ -155,9 +156,9 @@ def check_text(body: bytes) -> None:
         decoded = _any.decode(body)
     except msgspec.DecodeError as error:
         raise InvalidParams(f"the body contains invalid text: {error}") from None
-    # Decoding drops a duplicate key, and with it one `":`. A space or an escape can hide that from the count.
-    is_unusual = _SPACED_COLON.search(body) or (b"\\u00" in body and _UNUSUAL_ESCAPE.search(body))
-    if is_unusual or body.count(b'":') != _encode(decoded).count(b'":'):
+    # Decoding drops a duplicate key, and with it a colon. Only an escaped colon can hide that from the count.
+    is_unusual = _BACKSLASH in body and _UNUSUAL_ESCAPE.search(body)
+    if is_unusual or body.count(b":") != _encode(decoded).count(b":"):
         _check_text_fully(body)
 
 

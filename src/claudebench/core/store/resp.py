@@ -234,7 +234,7 @@ class RespProtocol(StoreSocket):
         eval_arguments: CommandArguments = (),
         span_id: int = 0,
     ) -> asyncio.Future[Any]:
-        """Queue a command. The queue is written at the end of this turn of the event loop, or when it has 8."""
+        """Queue a command. The queue is written at the end of this turn of the event loop, or when it is long."""
         packed = _pack(command)  # may raise, so it comes before the call is queued
         span = begin_span("script", script.title, span_id) if script else NO_SPAN
         call = PendingCall(
@@ -242,7 +242,8 @@ class RespProtocol(StoreSocket):
         )
         self.calls.append(call)
         self._buffer.append(packed)
-        if len(self._buffer) == FLUSH_COMMANDS:
+        # Each write wakes the store, so the queue grows while the store has more commands than it.
+        if len(self._buffer) >= FLUSH_COMMANDS and 2 * len(self._buffer) >= len(self.calls):
             self._write()
         if not self._flush_due:
             self._flush_due = True

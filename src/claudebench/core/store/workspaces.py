@@ -92,13 +92,17 @@ class Workspaces:
         """Return all workspaces that a caller may use."""
         return list(who.workspaces or self._known)
 
+    def is_known(self, name: str) -> bool:
+        """Return whether this is the full name of a workspace, so that it needs neither `load` nor `expand`."""
+        return name == self.default or (name in self._known and name != NO_WORKSPACE)
+
     def expand(self, name: str) -> str:
         """Return the full name of a workspace that may be given without its hash suffix. Call `load` first."""
         return name if name == self.default else expand_workspace(name, self._known)
 
     async def load(self, name: str) -> None:
         """Refresh the known workspaces if `name` may be the short form of one. Errors and timeouts are ignored."""
-        if name in self._known or name == self.default:
+        if self.is_known(name):
             return
         if is_workspace(name) and without_hash(name) == name:
             with suppress(TimeoutError, ClaudeBenchError):

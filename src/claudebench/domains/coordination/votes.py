@@ -52,6 +52,8 @@ LISTED_MAX = 1_000
 ENDS = compile_filter(frozenset({"vote.decided", "vote.tied", "vote.expired"}))
 DEADLINE_MS = 600_000
 State = Literal["open", "decided", "tied", "expired"]
+_encode_value = msgspec.json.Encoder().encode
+_encode_voters = msgspec.msgpack.Encoder().encode
 
 
 class VoteIdRequest(EmptyRequest, kw_only=True):
@@ -178,11 +180,11 @@ class StoreVotes:
         self, origin: Origin, decision: str, value: str, electorate: Sequence[str], deadline_ms: int
     ) -> Change[VoteResult]:
         """Vote for `value` as `origin.actor`. `electorate` and `deadline_ms` apply only if this opens the vote."""
-        voters = msgspec.msgpack.encode(sorted(set(electorate)))
-        position, voted, *state = await self.connection.change(
-            VOTE, origin, decision, msgspec.json.encode(value), voters, deadline_ms
+        position, voted, state, votes, voters, decided = await self.connection.change(
+            VOTE, origin, decision, _encode_value(value), _encode_voters(electorate), deadline_ms
         )
-        return Change(position.decode(), VoteResult(**_decode_state_fields(*state), voted=bool(voted)))
+        fields = _decode_state_fields(state, votes, voters, decided)
+        return Change(position.decode(), VoteResult(**fields, voted=bool(voted)))
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
         """Return a vote with the count for each value, and the voters that have not voted."""
@@ -211,15 +213,20 @@ def _decode_state_fields(state: bytes, votes: int, voters: int, value: bytes) ->
 
 def state_fields(state: str, votes: int, voters: int, value: str) -> dict[str, Any]:
     """Return the fields of a `VoteState`. `value` is '' without a decision."""
-    counts = {"quorum_reached": 2 * votes > voters, "vote_count": votes, "voters": voters}
-    return {"state": state, **counts, "final_decision": value or UNSET}
+    return {
+        "state": state,
+        "quorum_reached": 2 * votes > voters,
+        "vote_count": votes,
+        "voters": voters,
+        "final_decision": value or UNSET,
+    }
 
 
 @handler("system.quorum.vote", right="work", consistency=Consistency.AGREED, policy=WAITING, idempotent=True)
 async def vote(request: VoteRequest, context: Context, votes: VoteTable, waits: EventWaits) -> VoteResult:
     """Vote for a value. The value that more than half of all voters have voted for becomes the decision."""
     origin = context.origin(request.instance_id)
-    voters = [*map(context.identity.full_name, request.electorate)]
+    voters = [context.identity.full_name(voter) for voter in request.electorate]
     change = await votes.vote(origin, request.decision, request.value, voters, request.deadline_ms)
     result = context.record_change(change)
     if result.state != "open" or not request.timeout_ms:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
-REPORT = LuaScript(__package__, "gossip_report")
+REPORT = LuaScript(__package__, "gossip_report", is_frequent=True)
 VIEW = LuaScript(__package__, "gossip_view")
 SCRIPTS = (REPORT, VIEW)
 SUBJECTS_MAX = 50
@@ -58,7 +58,7 @@ EVENTS = (
 )
 
 
-class SubjectView(NamedTuple):
+class SubjectView(msgspec.Struct, array_like=True, frozen=True):
     """What an observer reports about a server or instance."""
 
     subject: str
@@ -94,7 +94,7 @@ class GossipStore:
         Raises:
             LimitReached: the observer is an instance, and the workspace has 50 observers.
         """
-        lost = sum(not view.is_reached for view in views)
+        lost = len([view for view in views if not view.is_reached])
         reply = await self.connection.run(
             REPORT, origin.workspace, *origin.script_arguments, observer, _encode_views(views), lost
         )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple
@@ -21,7 +21,7 @@ from claudebench.domains.members.task_tokens import TASK_PREFIX, TaskTokens
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import Unauthorized
-from claudebench.identity import Identity
+from claudebench.identity import OWN_AGENT, Identity
 from claudebench.machine.member_token import parse_token
 from claudebench.machine.peer_user import UNKNOWN_USER
 from claudebench.server.transports.http import Refused
@@ -138,21 +138,19 @@ class AccessPolicy:
         self._task_tokens = task_tokens
         self._own_user_id = os.geteuid()
 
-    def check_headers(self, headers: Iterable[Header]) -> dict[bytes, bytes]:
+    def check_headers(self, pairs: list[Header]) -> dict[bytes, bytes]:
         """Return the headers by name.
 
         Raises:
             Refused: 403 for the Host of another site or a request of its pages, 400 for a repeated header that must be
                 unique.
         """
-        pairs = list(headers)
         by_name = dict(pairs)
         if len(by_name) != len(pairs):
             repeated = _find_repeated(pairs, SINGLE_HEADERS)
             if repeated:
                 raise Refused(400, f"the header {repeated} is repeated; send it once")
-        host = by_name.get(b"host", b"").decode("latin-1").lower()
-        name = host_name(host)
+        host, name = _read_host(by_name.get(b"host", b""))
         # Any IP address is accepted, unless on loopback: DNS rebinding needs a name.
         is_known = name in self._host_names or (self.members and name in self.members.hosts)
         if not (is_known or (self._accepts_ip_as_host and _is_address(name))):
@@ -181,9 +179,9 @@ class AccessPolicy:
         if reason:
             owner_agent = Identity(machine="unnamed" if machine else "", address=address)
         else:
-            owner_agent = Identity(machine=machine)
-        if header := headers.get(b"authorization", b"").decode("latin-1"):
-            return self._check_token(header, path, owner_agent, address)
+            owner_agent = Identity(machine=machine) if machine else OWN_AGENT
+        if header := headers.get(b"authorization"):
+            return self._check_token(header.decode("latin-1"), path, owner_agent, address)
         if self._configured_token:
             reason = "this server needs a token"
         if reason:
@@ -248,7 +246,7 @@ def _why_untrusted(headers: dict[bytes, bytes], peer_user: int | None, own_user:
 
     A proxy connects as its own user, who can be the user of the server, for clients who are not.
     """
-    host = host_name(headers[b"host"].decode("latin-1").lower())
+    _, host = _read_host(headers[b"host"])
     if host not in LOOPBACK:
         return f"requests for {host[:100]} need a token"
     if not PROXY_HEADERS.isdisjoint(headers):
@@ -288,6 +286,12 @@ def _is_equal(token: str, expected: str) -> bool:
 
 
 @lru_cache(maxsize=16)
+def _read_host(header: bytes) -> tuple[str, str]:
+    """Return a Host header in lower case, with and without its port."""
+    host = header.decode("latin-1").lower()
+    return host, host_name(host)
+
+
 def host_name(host: str) -> str:
     """Return the name or address in a Host header, without the port."""
     if host.startswith("["):

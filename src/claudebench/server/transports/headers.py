@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 import msgspec
+from msgspec.structs import replace
 
 from claudebench.agents.adapter import SessionClues
 from claudebench.core.rpc import envelope
-from claudebench.core.rpc.context import Caller
 from claudebench.errors import InvalidRequest
 from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.core.rpc.envelope import Metadata
+    from claudebench.core.rpc.context import Caller
     from claudebench.server.transports.access_policy import CallerAccess
 
 SESSION_COMMANDS = "session."
@@ -36,6 +36,7 @@ HEADERS = {
     b"claudebench-session": "sessionId",
     b"traceparent": "traceparent",
 }
+HEADER_NAMES = frozenset(HEADERS)
 HEADER_LABELS = {member: f"the header {header.decode().title()}" for header, member in HEADERS.items()}
 
 
@@ -69,26 +70,25 @@ def read_wait_s(headers: Mapping[bytes, bytes]) -> int:
     return int(wait_s) if _WAIT_S.match(wait_s) else 0
 
 
-async def find_caller(
-    access: CallerAccess, command: str, metadata: Metadata, transport: str, headers: Mapping[bytes, bytes]
-) -> Caller:
-    """Return the caller of a command. Only the commands of agent sessions look for the session.
+def needs_session(command: str) -> bool:
+    """Return whether a command's caller must be passed to `add_session`."""
+    return command in NAMING_COMMANDS or command.startswith(SESSION_COMMANDS)
+
+
+async def add_session(caller: Caller, command: str, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Caller:
+    """Return the caller as its agent session, unless it names an instance or has a task token.
 
     A `session.*` command runs in the session's workspace, under the session's name. A command that only stores its
     author's name stays in the requested workspace, and gets the name only if the session is in that workspace too.
     """
-    workspace = access.workspace
-    stores_name = command in NAMING_COMMANDS
-    needs_session = stores_name or command.startswith(SESSION_COMMANDS)
-    if needs_session and not metadata.instance_id and not access.identity.task:
-        session = await access.find_session(read_clues(headers))
-        if stores_name and session.workspace != workspace:
-            return Caller(workspace, access.identity, metadata, transport, access.address)
-        workspace = session.workspace
-        metadata = msgspec.structs.replace(
-            metadata, instance_id=session.instance_id, session_id=session.session_id or metadata.session_id
-        )
-    return Caller(workspace, access.identity, metadata, transport, access.address, access.connection)
+    metadata = caller.metadata
+    if metadata.instance_id or caller.identity.task:
+        return caller
+    session = await access.find_session(read_clues(headers))
+    if command in NAMING_COMMANDS and session.workspace != caller.workspace:
+        return caller
+    metadata = replace(metadata, instance_id=session.instance_id, session_id=session.session_id or metadata.session_id)
+    return replace(caller, workspace=session.workspace, metadata=metadata)
 
 
 def read_metadata(
@@ -101,7 +101,7 @@ def read_metadata(
     Raises:
         InvalidRequest: a header is invalid.
     """
-    if HEADERS.keys().isdisjoint(headers):
+    if HEADER_NAMES.isdisjoint(headers):
         return in_body
     try:
         in_headers = {name: headers[header].decode() for header, name in HEADERS.items() if header in headers}

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
 Header = tuple[bytes, bytes]
 
-JSON_HEADER = (b"content-type", b"application/json")
+JSON_TYPE = b"application/json"
+JSON_HEADER = (b"content-type", JSON_TYPE)
 PROBLEM_HEADER = (b"content-type", b"application/problem+json")
 CLOSE_HEADER = (b"connection", b"close")
 POSITION_HEADER = b"claudebench-position"
@@ -37,7 +38,7 @@ BODIES_BYTES_MAX = 32 * BODY_BYTES_MAX
 LARGE_BODY_BYTES = 65_536
 LENGTH_DIGITS_MAX = 20
 NOT_MODIFIED = 304
-_encode_header = b"%b: %b\r\n".__mod__
+URLS_CACHED = 32  # a workspace has one URL for commands, one for MCP and one for the hooks of each agent
 
 
 class RequestSource(Protocol):
@@ -84,7 +85,12 @@ class HttpRequest(msgspec.Struct):
     unread: bytearray = bytearray()
     is_complete: bool = False
     failure: str = ""
+    workspace: str = ""  # the full name, once the caller has access to it
     body_waiter: asyncio.Future[None] | None = None  # the future on which the handler waits for more of the body
+
+    def small_body(self) -> bytes | None:
+        """Return the body if it is complete and small, as most are. Any other needs a `BodyReader`."""
+        return bytes(self.unread) if self.is_complete and len(self.unread) <= LARGE_BODY_BYTES else None
 
     def wake_body_reader(self) -> None:
         """End the wait for more of the body."""
@@ -114,13 +120,6 @@ def result_headers(position: str, age_ms: int) -> tuple[Header, ...]:
     return headers
 
 
-def add_trace(response: HttpResponse, trace_id: str) -> HttpResponse:
-    """Return a response with its trace id, for `claudebench server trace`. `trace_id` is empty without a trace."""
-    if not trace_id:
-        return response
-    return HttpResponse(response.status, response.body, (*response.headers, (TRACE_HEADER, trace_id.encode())))
-
-
 class Refused(ClaudeBenchError):
     """This HTTP request is not accepted."""
 
@@ -136,8 +135,8 @@ class Refused(ClaudeBenchError):
 
 def require_json(headers: dict[bytes, bytes]) -> None:
     """Raise Refused (415) unless the body is JSON. Web pages cannot send JSON to another origin without a preflight."""
-    declared = headers.get(b"content-type", b"").partition(b";")[0].strip().lower()
-    if declared != b"application/json":
+    declared = headers.get(b"content-type", b"")
+    if declared != JSON_TYPE and declared.partition(b";")[0].strip().lower() != JSON_TYPE:
         raise Refused(415, "send the body as application/json")
 
 
@@ -156,8 +155,8 @@ class BodyReader:
             Refused: 413 above 1 MiB, 400 if the body is incomplete, 408 if it is late, 503 if all bodies being read
                 exceed 32 MiB.
         """
-        if request.is_complete and len(request.unread) <= LARGE_BODY_BYTES:
-            return bytes(request.unread)
+        if (body := request.small_body()) is not None:
+            return body
         declared = request.headers.get(b"content-length", b"0")  # the parser accepts only numbers
         _check_size(int(declared) if len(declared) <= LENGTH_DIGITS_MAX else BODY_BYTES_MAX + 1)
         try:
@@ -199,8 +198,12 @@ def _check_size(size: int) -> None:
 
 
 def encode_head(status: int, headers: tuple[Header, ...]) -> bytes:
-    """Return the status line and the headers of a response without a length."""
-    return b"%b%b\r\n" % (_encode_start(status, int(time())), b"".join(map(_encode_header, headers)))
+    """Return the status line and the headers of a response."""
+    parts = [_encode_start(status, int(time()))]
+    for name, value in headers:
+        parts += (name, b": ", value, b"\r\n")
+    parts.append(b"\r\n")
+    return b"".join(parts)
 
 
 def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) -> bytes:
@@ -212,9 +215,8 @@ def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) ->
         headers = (*headers, CLOSE_HEADER)
     if status == NOT_MODIFIED:
         return encode_head(status, headers)
-    start = _encode_start(status, int(time()))
-    lines = b"".join(map(_encode_header, headers))
-    return b"%b%bcontent-length: %d\r\n\r\n%b" % (start, lines, len(body), body if has_body else b"")
+    head = encode_head(status, (*headers, (b"content-length", b"%d" % len(body))))
+    return head + body if has_body else head
 
 
 @lru_cache(maxsize=16)

@@ -10,7 +10,7 @@ import asyncio
 import os
 from collections import deque
 from contextvars import Context
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Literal, cast
 from urllib.parse import unquote
 
@@ -19,7 +19,14 @@ import httptools
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.machine.peer_user import find_peer_user
-from claudebench.server.transports.http import CLOSE_HEADER, HttpRequest, Refused, encode_response, problem_response
+from claudebench.server.transports.http import (
+    CLOSE_HEADER,
+    URLS_CACHED,
+    HttpRequest,
+    Refused,
+    encode_response,
+    problem_response,
+)
 from claudebench.server.transports.sandbox_barrier import SandboxBarrier
 
 if TYPE_CHECKING:
@@ -45,6 +52,13 @@ LINGER_S = 2.0
 LINGER_BYTES_MAX = 16 * 2**20
 DRAIN_S = 8.0
 _warn = ThrottledLog.to_log("warning")
+
+
+@lru_cache(maxsize=URLS_CACHED)
+def _split_url(text: bytes) -> tuple[str, bytes]:
+    """Return a URL's decoded path and its query."""
+    url = httptools.parse_url(text)
+    return unquote((url.path or b"/").decode("ascii")), url.query or b""
 
 
 class HttpServer:
@@ -197,16 +211,15 @@ class HttpProtocol(asyncio.Protocol):
         if len(self._requests) > PIPELINED_MAX:
             self.abort()
             raise Refused(400, f"more than {PIPELINED_MAX} requests wait for the response to an earlier one")
-        url = httptools.parse_url(self._url)
-        path = (url.path or b"/").decode("ascii")
+        path, query = _split_url(self._url)
         request = HttpRequest(
             self,
             self._connection,
             self._address,
             self._user,
             parser.get_method().decode(),
-            unquote(path) if "%" in path else path,
-            url.query or b"",
+            path,
+            query,
             self._headers,
             parser.should_keep_alive() and parser.get_http_version() == "1.1",
             self._is_upgrade,
@@ -330,20 +343,24 @@ class HttpProtocol(asyncio.Protocol):
             self.transport.resume_reading()
 
     async def _respond(self, request: HttpRequest) -> None:
-        """Handle the first request and write its response. Then continue with the next one, or close the connection."""
+        """Handle the first request and schedule its response."""
         response: HttpResponse | None
         try:
             if request.failure:
                 response = problem_response(Refused(400, request.failure))
             else:
                 response = await self._server.answer(request)
-            await asyncio.sleep(0)  # the responses of this turn are written in a row, which takes less CPU time
         except BaseException:
             self.abort()
             raise
         finally:
             self._server.tasks.discard(self._handler_task)
-            self._handler_task = None
+        # The responses of this turn are written in a row, which takes less CPU time.
+        self._loop.call_soon(self._send, request, response)
+
+    def _send(self, request: HttpRequest, response: HttpResponse | None) -> None:
+        """Write the first request's response. Then continue with the next request, or close the connection."""
+        self._handler_task = None
         if response is None:
             return
         if not self._requests or self.transport.is_closing():  # the client is gone, or a stream has failed

@@ -8,14 +8,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec.structs import replace
 
 from claudebench.core.rpc import envelope
-from claudebench.core.rpc.context import BatchTurn
+from claudebench.core.rpc.context import BatchTurn, Caller
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.telemetry.tracing import record_error
 from claudebench.errors import ClaudeBenchError, InvalidRequest, LimitReached
-from claudebench.server.transports.headers import IDEMPOTENCY_KEY, find_caller, read_metadata
+from claudebench.server.transports.headers import IDEMPOTENCY_KEY, add_session, needs_session, read_metadata
 from claudebench.server.transports.http import HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
@@ -59,9 +58,10 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
 
 def _single_response(message: RpcReply) -> HttpResponse:
     """Return one reply with status 200. An error marks the trace; a result's log position and age become headers."""
-    if isinstance(message, envelope.JsonRpcErrorReply):
+    if not isinstance(message, envelope.JsonRpcReply):
         record_error(message.error["code"])
-    metadata = message.metadata if isinstance(message, envelope.JsonRpcReply) else msgspec.UNSET
+        return HttpResponse(200, encode_json(message))
+    metadata = message.metadata
     if metadata is msgspec.UNSET:
         return HttpResponse(200, encode_json(message))
     return HttpResponse(200, encode_json(message), result_headers(metadata.position, metadata.age_ms))
@@ -114,10 +114,16 @@ async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Co
             async with dispatcher.batch_slices:
                 tasks += [start(call()) for call in calls[first : first + SLICE_CALLS]]
                 await asyncio.wait(tasks[first:], timeout=SLICE_S)
-        return await asyncio.gather(*tasks, return_exceptions=True)
-    finally:
+        # Calls usually end in order, so this waits once. `gather` would run a callback for each call.
+        for task in reversed(tasks):
+            if not task.done():
+                await asyncio.wait((task,))
+    except BaseException:
         for task in tasks:
             task.cancel()
+        await asyncio.wait(tasks)
+        raise
+    return [asyncio.CancelledError() if task.cancelled() else task.exception() or task.result() for task in tasks]
 
 
 def _encode_outcome(
@@ -201,7 +207,7 @@ async def _run_request(
     In a batch, `turn` keeps the requests in order, `is_checked` means that `check_text` has accepted the whole batch,
     and `full` rejects the request because the response is already too large.
     """
-    if isinstance(request, ClaudeBenchError):
+    if not isinstance(request, envelope.JsonRpcRequest):
         if turn:
             turn.end()
         return envelope.make_error_reply(request, envelope.read_id(body))
@@ -211,9 +217,11 @@ async def _run_request(
         if not is_checked:
             # Reject NUL characters, lone surrogates and duplicate keys.
             envelope.check_text(bytes(body))
-        caller = await find_caller(access, request.method, request.metadata, "jsonrpc", headers)
-        if turn:
-            caller = replace(caller, turn=turn)
+        caller = Caller(
+            access.workspace, access.identity, request.metadata, "jsonrpc", access.address, access.connection, turn
+        )
+        if needs_session(request.method):
+            caller = await add_session(caller, request.method, access, headers)
         result = await access.dispatcher.dispatch(request.method, request.params, caller)
         return None if request.id is msgspec.UNSET else envelope.make_reply(result, request.id)
     except ClaudeBenchError as error:

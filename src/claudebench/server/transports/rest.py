@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.command import http_path
+from claudebench.core.rpc.context import Caller
 from claudebench.errors import UnknownCommand
-from claudebench.server.transports.headers import find_caller, read_metadata
+from claudebench.server.transports.headers import add_session, needs_session, read_metadata
 from claudebench.server.transports.http import JSON_HEADER, HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
@@ -40,9 +41,11 @@ async def answer(
     access = grant_access()
     name = find_command(access.dispatcher.registry, path, root)
     envelope.check_text(bytes(params))
-    caller = await find_caller(access, name, metadata, TRANSPORT, headers)
-    result, position, age_ms = await access.dispatcher.dispatch(name, params, caller)
-    return HttpResponse(200, encode_json(result), result_headers(position, age_ms))
+    caller = Caller(access.workspace, access.identity, metadata, TRANSPORT, access.address, access.connection)
+    if needs_session(name):
+        caller = await add_session(caller, name, access, headers)
+    outcome = await access.dispatcher.dispatch(name, params, caller)
+    return HttpResponse(200, encode_json(outcome.result), result_headers(outcome.position, outcome.age_ms))
 
 
 def is_command_path(path: str) -> bool:

@@ -23,11 +23,11 @@ local function open_vote(decision, voters, deadline_ms)
     votes[#votes + 1] = i
     votes[#votes + 1] = ''
   end
-  redis.call('HSET', k_voters(decision), unpack(votes))
-  redis.call('HSET', k_vote(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', #voters)
+  local count = redis.call('HSET', k_voters(decision), unpack(votes)) -- a voter that is listed twice counts once
+  redis.call('HSET', k_vote(decision), 'state', 'open', 'votes', 0, 'most', 0, 'voters', count)
   redis.call('ZADD', k_votes, now_ms + deadline_ms, decision)
   redis.call('ZADD', k_openvotes, now_ms + deadline_ms, decision)
-  emit('vote.opened', decision, cjson.encode({decision = decision, voters = #voters}))
+  emit('vote.opened', decision, cjson.encode({decision = decision, voters = count}))
 end
 
 local until_ms = tonumber(redis.call('ZSCORE', k_votes, decision))
