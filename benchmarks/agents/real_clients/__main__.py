@@ -61,21 +61,22 @@ async def _measure(client: str, folder: Path, pythons: dict[str, Path], options:
     calls = options.calls or CALLS.get(client, SLOW_CLIENT_CALLS)
     results = ClientResults()
     async with AsyncExitStack() as stack:
-        requests = {}
+        interactive = {}
         for arm in arms:
             await stack.enter_async_context(arm.set_up(pythons.get(arm.name)))
-            requests[arm.name] = await session.capture_request(arm, client)  # also fills the client's caches
+            interactive[arm.name] = await session.capture_request(arm, client)  # also fills the client's caches
         for number in range(1, options.rounds + 1):
             for arm in arms if number % 2 else reversed(arms):
                 times = await session.time_session(arm, client, number, calls)
                 results.sessions.setdefault(arm.name, []).append(times)
                 shell_ms = median(times.wall_ms["shell"])
                 _report(f"{client}, round {number} of {options.rounds}, {arm.name}: {shell_ms:.1f} ms a shell call")
-        for arm in (each for each in arms if each.server_pid):
-            unattended = await session.capture_unattended_request(arm, client)
-            for kind, request in (("interactive", requests[arm.name]), ("unattended", unattended)):
-                added = session.count_added_bytes(request, requests[WITHOUT])
-                results.added_bytes.setdefault(kind, {})[arm.name] = added
+        without, _, *guarded = arms
+        unattended = {arm.name: await session.capture_unattended_request(arm, client) for arm in guarded}
+        unattended[WITHOUT] = await session.capture_worktree_request(without, client)
+    for kind, requests in (("interactive", interactive), ("unattended", unattended)):
+        sizes = {arm: session.count_bytes(request) for arm, request in requests.items()}
+        results.added_bytes[kind] = {arm: size - sizes[WITHOUT] for arm, size in sizes.items() if arm != WITHOUT}
     return results
 
 

@@ -15,6 +15,7 @@ from benchmarks.agents.real_clients.instant_hook import serve_instant_hook
 from tests.clients.agents import AGENTS, User
 from tests.support.git import git
 
+from claudebench.agents.codex.unattended import SANDBOX, CodexPreset
 from claudebench.machine.workspace import find_workspace
 from claudebench.testing import Server
 
@@ -49,10 +50,23 @@ class Arm(User):
     async def start_client(self, client: str, model: ScriptedApi) -> asyncio.subprocess.Process:
         """Start a session with one prompt. Its output goes to `log`."""
         options = "-p --allowedTools=Bash,Edit" if client == "claude-code" else AGENTS[client].once
+        return await self._start(client, model, options, self.repository)
+
+    async def start_in_worktree(self, client: str, model: ScriptedApi) -> asyncio.subprocess.Process:
+        """Start a session in a new worktree, with the permissions that `claudebench work` gives it."""
+        worktree = self.repository.with_suffix(".worktrees") / "t-1"
+        git(self.repository, "worktree", "add", "--quiet", "-b", "claudebench/t-1", str(worktree))
+        options = {
+            "codex": f"{CodexPreset.usual_options} {SANDBOX} --add-dir={self.home}/.cache",
+            "gemini": f"{AGENTS['gemini'].once} --skip-trust",
+        }
+        return await self._start(client, model, options.get(client, AGENTS[client].once), worktree)
+
+    async def _start(self, client: str, model: ScriptedApi, options: str, folder: Path) -> asyncio.subprocess.Process:
         with self.log.open("wb") as log:
             return await asyncio.create_subprocess_exec(
                 *self._command(client, model, f"{options} go"),
-                cwd=self.repository,
+                cwd=folder,
                 env=self._variables(client, model),
                 stdin=subprocess.DEVNULL,
                 stdout=log,

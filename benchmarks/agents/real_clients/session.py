@@ -114,26 +114,19 @@ async def capture_unattended_request(arm: Arm, client: str) -> Json:
     return model.first_request
 
 
-def count_added_bytes(request: Json, plain: Json) -> int:
-    """Return how much longer a request is than that of a session without ClaudeBench.
+async def capture_worktree_request(arm: Arm, client: str) -> Json:
+    """Return the first model request of a session with the options of `claudebench work`, in a worktree.
 
-    The client's own tools count only if they mention ClaudeBench, so that a preset gains nothing by removing one.
+    Both change the client's own prompt, so an unattended request is compared with this one.
     """
-    plain_tools = _list_tools(plain)
-    added = len(_encode(request | {"tools": []})) - len(_encode(plain | {"tools": []}))
-    for name, tool in _list_tools(request).items():
-        if b"claudebench" in tool:
-            added += len(tool) - len(plain_tools.get(name, b""))
-    return added
+    with TimedModel([]) as model:
+        await _wait_for_exit(arm, await arm.start_in_worktree(client, model))
+    return model.first_request
 
 
-def _list_tools(request: Json) -> dict[str, bytes]:
-    tools = request["tools"][0].get("functionDeclarations", request["tools"])  # Google's are nested
-    return {tool.get("function", tool).get("name") or tool["type"]: _encode(tool) for tool in tools}
-
-
-def _encode(value: Json) -> bytes:
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+def count_bytes(request: Json) -> int:
+    """Return the size of a whole request. It includes the tools that a client adds for any MCP server."""
+    return len(json.dumps(request, separators=(",", ":"), ensure_ascii=False).encode())
 
 
 async def _wait_for_exit(arm: Arm, process: asyncio.subprocess.Process) -> None:
