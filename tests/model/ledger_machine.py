@@ -21,7 +21,7 @@ from claudebench.core.store.connection import Connection
 from claudebench.domains.tasks import history
 from claudebench.domains.tasks.projection import TaskProjection
 from claudebench.domains.tasks.stored_task import read_task
-from claudebench.domains.tasks.tables import HISTORY, TASKS
+from claudebench.domains.tasks.tables import TASKS
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, NotFound, Stale, Unauthorized
 from claudebench.server.app import SCRIPTS
 
@@ -210,7 +210,7 @@ class LedgerMachine(RuleBasedStateMachine):
         projection = TaskProjection(self.connection)
         chunk = self.wait(projection.read_chunk(self.real.workspace, ""))
         with create_engine("sqlite://").begin() as record:
-            METADATA.create_all(record, [TASKS, HISTORY])
+            METADATA.create_all(record, [TASKS])
             sizes = itertools.cycle((1, 5, 40))
             while batch := entries[: (size := next(sizes))]:
                 projection.apply(record, self.real.workspace, batch)

@@ -20,7 +20,7 @@ from claudebench.domains.tasks.model import TaskCreateRequest
 from claudebench.domains.tasks.projection import TaskProjection
 from claudebench.domains.tasks.store import CREATE
 from claudebench.domains.tasks.stored_task import task_to_create
-from claudebench.domains.tasks.tables import HISTORY, TASKS
+from claudebench.domains.tasks.tables import TASKS
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
@@ -100,7 +100,7 @@ async def test_the_record_matches_a_store_whose_clock_was_set_back(ledger: Ledge
     log = await ledger.connection.command("XRANGE", f"{prefix(ledger.workspace)}ev", "-", "+")
     chunk = await projection.read_chunk(ledger.workspace, "")
     with create_engine("sqlite://").begin() as record:
-        METADATA.create_all(record, [TASKS, HISTORY])
+        METADATA.create_all(record, [TASKS])
         projection.apply(record, ledger.workspace, [parse_entry(*each) for each in log])
         assert projection.compare(record, ledger.workspace, chunk) == ([], False)
 

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-import claudebench.domains.hooks.projection
 import claudebench.domains.instances.projection
 import claudebench.domains.tasks.tables  # noqa: F401 - their tables
 from claudebench.core.record.database import Database, DatabaseAddress

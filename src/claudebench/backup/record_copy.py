@@ -14,13 +14,13 @@ from typing import IO, TYPE_CHECKING, Any
 import msgspec
 from sqlalchemy import delete, inspect, literal, select, text
 
-import claudebench.domains.hooks.projection
 import claudebench.domains.instances.projection
 import claudebench.domains.tasks.tables  # noqa: F401 - these imports add their tables to METADATA
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import Database, DatabaseAddress
 from claudebench.core.record.schema import VERSION_TABLE, newest_revision
 from claudebench.core.record.tables import METADATA
+from claudebench.core.record.views import view_statements
 from claudebench.errors import InvalidBackup, Unavailable
 
 if TYPE_CHECKING:
@@ -81,13 +81,16 @@ def check_sqlite(path: Path) -> None:
 
 
 def _find_foreign_object(connection: sqlite3.Connection) -> str:
-    """Return an error message if the database has a trigger, view or virtual table, or else ''.
+    """Return an error message if the database has a trigger, a virtual table or an unknown view, or else ''.
 
     A genuine record has none of these, and the server would run their code.
     """
-    query = "SELECT name FROM sqlite_master WHERE type NOT IN ('table', 'index') OR sql LIKE 'CREATE VIRTUAL%' LIMIT 1"
-    row = connection.execute(query).fetchone()
-    return f"it contains {str(row[0])[:60]!r}, which does not belong to ClaudeBench" if row else ""
+    own_views = view_statements("sqlite").items()
+    query = "SELECT name, sql FROM sqlite_master WHERE type NOT IN ('table', 'index') OR sql LIKE 'CREATE VIRTUAL%'"
+    for name, statement in connection.execute(query):
+        if (name, statement) not in own_views:
+            return f"it contains {str(name)[:60]!r}, which does not belong to ClaudeBench"
+    return ""
 
 
 async def copy_rows(url: str, folder: Path) -> Path:
@@ -204,8 +207,8 @@ def _insert_all(connection: Connection, source: Path) -> None:
     with source.open("rb") as file:
         _check_revision(file)
         for table, rows in _batches(map(msgspec.json.decode, file)):
-            # `BulkStatement` fills in `{columns}` and `{rows}`.
-            template = f"INSERT INTO {table.name} ({{columns}}) SELECT {{columns}} FROM {{rows}}"  # noqa: S608 - constants
+            # `BulkStatement` fills in `{columns}` and `{values}`.
+            template = f"INSERT INTO {table.name} ({{columns}}) {{values}}"
             BulkStatement(template, table.columns).run(connection, rows)
 
 

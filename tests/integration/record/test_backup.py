@@ -423,8 +423,7 @@ def with_sql(statement: str, parts: dict[str, bytes]) -> dict[str, bytes]:
     """Return the parts with a record in which a statement was run."""
     connection = sqlite3.connect(":memory:")
     connection.deserialize(parts["record.db"])
-    connection.execute(statement)
-    connection.commit()
+    connection.executescript(statement)
     return with_part(parts, "record.db", connection.serialize())
 
 
@@ -517,6 +516,10 @@ DAMAGED_BACKUPS: dict[str, tuple[Any, str]] = {
     "a record with a view": (
         lambda good: rebuild(good, partial(with_sql, "CREATE VIEW v AS SELECT 1")),
         "contains 'v'",
+    ),
+    "a record with a changed view": (
+        lambda good: rebuild(good, partial(with_sql, "DROP VIEW task_history; CREATE VIEW task_history AS SELECT 1")),
+        "contains 'task_history'",
     ),
     "a newer record": (
         lambda good: rebuild(good, partial(with_sql, "UPDATE record_version SET version_num = '9999'")),

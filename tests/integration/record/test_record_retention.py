@@ -51,7 +51,6 @@ async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureReque
 
         await eventually(is_short)
         assert await rows(server, "SELECT n FROM tasks ORDER BY n", postgres) == [(1,), (3,), (4,)]
-        assert await rows(server, "SELECT DISTINCT n FROM task_history ORDER BY n", postgres) == [(1,), (3,), (4,)]
         assert await differences(server) == []
         assert (await cli(server, "data", "audit", "verify"))[0] == 0
         export = tmp_path / "export"
@@ -71,7 +70,8 @@ async def test_the_file_stays_below_its_limit(tmp_path: Path) -> None:
         await client.call("task.get", id=await finished(client), archived=True, after=client.position)
 
         async def is_small() -> bool:
-            return bool((await rows(server, "SELECT page_count * 4096 FROM pragma_page_count"))[0][0] <= MB)
+            [(size,)] = await rows(server, "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
+            return bool(size <= MB)
 
         await eventually(is_small)
         counts = dict(await rows(server, "SELECT workspace, count(*) FROM events GROUP BY workspace"))

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
-from sqlalchemy import Column, Text, select, update
+from sqlalchemy import select, update
 from sqlalchemy.exc import DBAPIError
 
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import is_data_error
+from claudebench.core.record.driver import execute
 from claudebench.core.record.rows import decode_text
 from claudebench.core.record.tables import EVENT_ROWS, POSITION
 
@@ -35,17 +36,11 @@ _ASSIGNMENTS = ", ".join(
     f"{column.name} = excluded.{column.name}" for column in EVENT_ROWS.columns if not column.primary_key
 )
 _UPSERT_EVENTS = BulkStatement(
-    "INSERT INTO events ({columns}) SELECT {columns} FROM {rows} WHERE true "
-    f"ON CONFLICT (workspace, ms, seq) DO UPDATE SET {_ASSIGNMENTS}",
+    f"INSERT INTO events ({{columns}}) {{values}} ON CONFLICT (workspace, ms, seq) DO UPDATE SET {_ASSIGNMENTS}",
     EVENT_ROWS.columns,
 )
-_INSERT_POSITIONS = BulkStatement(
-    "INSERT INTO position ({columns}) SELECT {columns} FROM {rows} WHERE true ON CONFLICT DO NOTHING", POSITION.columns
-)
-_MOVE_POSITIONS = BulkStatement(
-    "UPDATE position SET id = v.new FROM {rows} WHERE position.workspace = v.workspace AND position.id = v.old",
-    [Column(name, Text) for name in ("workspace", "old", "new")],
-)
+_INSERT_POSITIONS = BulkStatement("INSERT INTO position ({columns}) {values} ON CONFLICT DO NOTHING", POSITION.columns)
+_MOVE_POSITION = "UPDATE position SET id = $1 WHERE workspace = $2 AND id = $3"
 INVALID_EVENT_ERRORS = (msgspec.MsgspecError, ValueError, TypeError, LookupError, OverflowError)
 
 
@@ -148,8 +143,7 @@ def _try_apply(connection: Connection, workspace: str, event: LogEntry, applier:
 
 def _move_position(connection: Connection, batch: EventBatch) -> None:
     """Move the recorded position from the batch's start to its end by compare-and-set, or raise `PositionConflict`."""
-    (moved,) = _MOVE_POSITIONS.results(connection, [(batch.workspace, batch.start, batch.end)])
-    if moved.rowcount != 1:
+    if not execute(connection, _MOVE_POSITION, (batch.end, batch.workspace, batch.start)).changed:
         raise PositionConflict
 
 

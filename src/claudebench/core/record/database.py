@@ -27,7 +27,8 @@ import sqlalchemy
 from sqlalchemy import event
 from sqlalchemy.exc import DataError, DBAPIError, IntegrityError
 
-from claudebench.core.record.schema import migrate
+from claudebench.core.record.driver import execute
+from claudebench.core.record.schema import is_outdated, migrate
 from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
 
 if TYPE_CHECKING:
@@ -44,10 +45,12 @@ SCHEMES = ("postgresql", "postgres")
 DRIVER = ("asyncpg", "greenlet")
 SQLITE_BUSY_TIMEOUT_S = 10.0
 JOURNAL_MODE = "PRAGMA journal_mode = WAL"
+PAGE_BYTES = 8_192  # a row above a quarter of a page needs an overflow page, and each page costs system calls
 CACHED_STATEMENTS_MAX = 256
 DATA_ERROR_CLASSES = ("22", "23", "54")  # SQLSTATE: data exception, constraint violation, limit exceeded
 CONNECT_TIMEOUT_S = 5.0
 WRITE_TIMEOUT_S = 60.0
+MIGRATION_TIMEOUT_S = 3_600.0  # a migration may index all events
 READ_TIMEOUT_S = 15.0
 CLOSE_TIMEOUT_S = 2.0
 RETRY_AFTER_MS = 1000
@@ -225,9 +228,17 @@ class Database:
             IncompatibleStore: a newer version of ClaudeBench migrated the tables.
             Unavailable: the database does not answer.
         """
-        if not self.is_migrated:
+        if self.is_migrated:
+            return
+        if self.address.url and await self.write(is_outdated):
+            patient = Database(self.address, write_timeout_s=MIGRATION_TIMEOUT_S)
+            try:
+                await patient.write(migrate)
+            finally:
+                await patient.close()
+        else:
             await self.write(migrate)
-            self.is_migrated = True
+        self.is_migrated = True
 
     async def close(self) -> None:
         """Close the connections after the queued work, or leave them open if the database hangs.
@@ -287,7 +298,7 @@ class _SqliteBackend:
         self._thread = thread
         self._path = path
         self._begin = begin
-        self._engine: Engine | None = None
+        self._connection: Connection | None = None
         self._inode = 0
 
     async def run(self, work: Callable[[Connection], T]) -> T:
@@ -302,12 +313,18 @@ class _SqliteBackend:
 
     def _run_in_transaction(self, work: Callable[[Connection], T]) -> T:
         """Run `work` in a transaction, opening the database on first use. Fail if its file was removed or replaced."""
-        if self._engine is None:
-            self._engine = _sqlite_engine(self._path, self._begin)
+        if self._connection is None:
+            self._connection = _sqlite_engine(self._path).connect()
             self._inode = self._path.stat().st_ino
         self._check_file()
-        with self._engine.begin() as connection:
-            return work(connection)
+        connection = self._connection
+        try:
+            with connection.begin():
+                execute(connection, f"BEGIN {self._begin}")
+                return work(connection)
+        except DBAPIError:
+            connection.connection.rollback()  # a failed COMMIT can leave the transaction open
+            raise
 
     def _check_file(self) -> None:
         """Raise `OSError` if the database file was deleted or replaced after it was opened."""
@@ -321,9 +338,10 @@ class _SqliteBackend:
         )
 
     def _dispose(self) -> None:
-        if self._engine:
-            self._engine.dispose()
-        self._engine = None
+        if self._connection:
+            self._connection.close()
+            self._connection.engine.dispose()
+        self._connection = None
 
 
 def _rename_database(path: Path) -> Path:
@@ -335,8 +353,8 @@ def _rename_database(path: Path) -> Path:
     return new_path
 
 
-def _sqlite_engine(path: Path, begin: str) -> Engine:
-    """Create the file if needed, and return an engine with one connection, whose transactions have the mode `begin`."""
+def _sqlite_engine(path: Path) -> Engine:
+    """Create the file if needed, and return an engine with one connection."""
     create_database_file(path)
     engine = sqlalchemy.create_engine(
         sqlalchemy.URL.create("sqlite", database=str(path)),
@@ -346,13 +364,10 @@ def _sqlite_engine(path: Path, begin: str) -> Engine:
 
     @event.listens_for(engine, "connect")
     def prepare(connection: Any, _record: object) -> None:
-        connection.isolation_level = None  # the driver must not begin transactions, because `start` does
+        connection.isolation_level = None  # the driver must not begin transactions, because the backend does
         connection.execute(JOURNAL_MODE)
         connection.execute("PRAGMA synchronous = NORMAL")
-
-    @event.listens_for(engine, "begin")
-    def start(connection: Connection) -> None:
-        connection.exec_driver_sql(f"BEGIN {begin}")
+        connection.execute("PRAGMA temp_store = MEMORY")  # else a statement with many rows writes a journal file
 
     return engine
 
@@ -370,6 +385,7 @@ def create_database_file(path: Path) -> None:
     os.close(fd)
     try:
         with closing(sqlite3.connect(name)) as connection:
+            connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
             connection.execute("PRAGMA auto_vacuum = FULL")  # the file shrinks when rows are deleted
             connection.execute(JOURNAL_MODE)
         with suppress(FileExistsError):

@@ -21,10 +21,9 @@ from claudebench.core.log.retention import DAY_MS
 from claudebench.core.record.tables import EVENT_ROWS, POSITION
 
 if TYPE_CHECKING:
-    from sqlalchemy import Connection, Table
+    from sqlalchemy import Connection
 
     from claudebench.core.log.position import StreamId
-    from claudebench.core.record.database import Database
     from claudebench.core.record.projector import Projector
 
 CHECK_EVERY_S = 60.0
@@ -82,22 +81,17 @@ class RecordRetention:
             await projection.expire(projector.database, workspace, upto)
         if projector.audit_writer:
             await projector.audit_writer.expire(workspace, upto)
-        await delete_upto(projector.database, EVENT_ROWS, workspace, upto)
+        while await projector.database.write(partial(_delete_events, workspace=workspace, upto=upto)):
+            pass
 
 
-async def delete_upto(database: Database, table: Table, workspace: str, upto: StreamId) -> None:
-    """Delete the rows up to a position from a table whose key is (workspace, ms, seq)."""
-    while await database.write(partial(_delete_batch, table=table, workspace=workspace, upto=upto)):
-        pass
-
-
-def _delete_batch(connection: Connection, table: Table, workspace: str, upto: StreamId) -> bool:
-    """Delete a batch of a workspace's oldest rows, up to a position. Return whether more rows may be due."""
-    key = (table.c.ms, table.c.seq)
-    in_workspace = table.c.workspace == workspace
+def _delete_events(connection: Connection, workspace: str, upto: StreamId) -> bool:
+    """Delete a batch of a workspace's oldest events, up to a position. Return whether more may be due."""
+    key = (EVENT_ROWS.c.ms, EVENT_ROWS.c.seq)
+    in_workspace = EVENT_ROWS.c.workspace == workspace
     last = connection.execute(select(*key).where(in_workspace).order_by(*key).offset(ROWS_PER_STEP).limit(1)).first()
     end = min(upto, (last.ms, last.seq)) if last else upto
-    connection.execute(delete(table).where(in_workspace, tuple_(*key) <= end))
+    connection.execute(delete(EVENT_ROWS).where(in_workspace, tuple_(*key) <= end))
     return end < upto
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from sqlalchemy import Column, MetaData, String, Table, inspect, text
 
 from claudebench.core.record.tables import METADATA
+from claudebench.core.record.views import view_statements
 from claudebench.core.store.schema_version import TOO_OLD
 from claudebench.errors import IncompatibleStore
 
@@ -29,6 +30,12 @@ OLDEST_REVISION = "0006"
 def newest_revision() -> str:
     """Return the revision of this version: the number in the name of the newest migration."""
     return max(path.name for path in (MIGRATIONS_DIR / "versions").glob("[0-9]*.py")).partition("_")[0]
+
+
+def is_outdated(connection: Connection) -> bool:
+    """Return whether the tables exist and need a migration."""
+    revision = _revision(connection)
+    return bool(revision) and revision < newest_revision()
 
 
 def migrate(connection: Connection) -> None:
@@ -61,6 +68,7 @@ def _revision(connection: Connection) -> str:
 
 def _create_tables(connection: Connection) -> None:
     METADATA.create_all(connection)
+    _create_missing_views(connection)
     Table(VERSION_TABLE, MetaData(), Column("version_num", String(32), primary_key=True)).create(connection)
     connection.execute(text(f"INSERT INTO {VERSION_TABLE} VALUES (:revision)"), {"revision": newest_revision()})  # noqa: S608
 
@@ -74,3 +82,11 @@ def upgrade(connection: Connection) -> None:
     config.set_main_option("script_location", str(MIGRATIONS_DIR).replace("%", "%%"))
     config.set_main_option("path_separator", "os")
     command.upgrade(config, "head")
+    _create_missing_views(connection)
+
+
+def _create_missing_views(connection: Connection) -> None:
+    existing = inspect(connection).get_view_names()
+    for name, statement in view_statements(connection.dialect.name).items():
+        if name not in existing:
+            connection.exec_driver_sql(statement)

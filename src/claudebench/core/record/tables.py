@@ -5,7 +5,7 @@ The tables of a domain are in its `projection.py` or `tables.py`. `migrations/ve
 
 from __future__ import annotations
 
-from sqlalchemy import BigInteger, Boolean, Column, Integer, MetaData, Table, Text
+from sqlalchemy import BigInteger, Boolean, Column, Index, Integer, MetaData, Table, Text, text
 
 METADATA = MetaData()
 
@@ -23,6 +23,14 @@ EVENT_ROWS = Table(
     Column("meta", Text, nullable=False),  # JSON with the trace of the request, or empty
     Column("lost", Boolean, nullable=False),  # the store lost the event after it was recorded
     sqlite_with_rowid=False,
+)
+# A query uses the index only if it has this very condition, without parameters.
+IS_TASK_EVENT = text("substr(type, 1, 5) = 'task.'")
+Index(
+    "events_by_task",
+    *EVENT_ROWS.c["workspace", "subject", "ms", "seq"],
+    sqlite_where=IS_TASK_EVENT,
+    postgresql_where=IS_TASK_EVENT,
 )
 POSITION = Table(
     "position",

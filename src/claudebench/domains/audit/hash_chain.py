@@ -17,6 +17,7 @@ import hmac
 import re
 from functools import lru_cache
 from hashlib import sha256
+from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -39,12 +40,13 @@ DETAIL_MAX = 2_048
 TEXT_MAX = 200
 ITEMS_MAX = 32
 DEPTH_MAX = 6
+EVENTS_PER_SEARCH = 32
 DONE = "done"
 CHECKPOINT = "checkpoint"  # a row's action; it cannot be mistaken for an event type, which contains a dot
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 _names_caller = re.compile(rb'"(?:role|machine|address)"').search
-_iso = lru_cache(maxsize=1)(iso)  # under load, consecutive events have the same time
+_is_plain_name = re.compile(r"[A-Za-z0-9_.-]+").fullmatch
 
 
 class AuditRow(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -133,23 +135,34 @@ def build_rows(
     mac = after.mac
     head_seq = chain.head.seq if chain.head else 0
     current_key = keys.current
-    for event in events:
+    for event, may_have_secret in _screen(events):
         seq += 1
         key_id, secret = keys.get(key_at(chain.key_ranges, seq)) if seq <= head_seq else current_key
         role, caller = _read_caller(event.meta)
         fields = (
             event.id,
-            _iso(event.at_ms),
+            iso(event.at_ms),
             event.actor,
             role,
             event.type,
             event.subject,
-            _outcome(event.payload),
-            encode_detail(event.payload, event.type),
+            _outcome(event.payload, may_have_secret=may_have_secret),
+            encode_detail(event.payload, event.type, may_have_secret=may_have_secret),
             key_id,
         )
         mac = _compute_mac(secret, workspace, mac, seq, fields + caller)
         yield AuditRow(seq, *fields, mac, *caller)
+
+
+def _screen(events: Iterable[LogEntry]) -> Iterator[tuple[LogEntry, bool]]:
+    """Yield each event, with False if its payload certainly has no hint of a secret.
+
+    Starting a search costs more than searching a typical payload, so one search covers a group of events.
+    """
+    remaining = iter(events)
+    while group := list(islice(remaining, EVENTS_PER_SEARCH)):
+        payloads = b"\n".join([event.payload for event in group])
+        yield from zip(group, repeat(has_hint(payloads)))
 
 
 def compute_mac(secret: bytes, workspace: str, previous_mac: str, row: AuditRow, seq: int | None = None) -> str:
@@ -206,7 +219,7 @@ def _read_caller(meta: bytes) -> tuple[str, tuple[str, ...]]:
     return trace.role, ()
 
 
-def _outcome(payload: bytes) -> str:
+def _outcome(payload: bytes, *, may_have_secret: bool) -> str:
     """Return the `outcome` or the `decision` in the payload; `done` if there is neither."""
     try:
         fields = _decode_outcome(payload)
@@ -216,16 +229,18 @@ def _outcome(payload: bytes) -> str:
     text = outcome if isinstance(outcome, str) else DONE
     if text.isalpha():  # the usual case, such as "allow", needs no masking
         return text[:TEXT_MAX]
+    if not may_have_secret and _is_plain_name(text):  # such as "release-12", the subject of a vote
+        return text[:TEXT_MAX]
     return replace_nul(mask_text(text)[:TEXT_MAX])
 
 
-def encode_detail(payload: bytes, type_: str = "") -> str:
+def encode_detail(payload: bytes, type_: str = "", *, may_have_secret: bool = True) -> str:
     """Return a payload with masked secrets in at most `DETAIL_MAX` bytes.
 
     If it is too long, lists and objects are replaced by their lengths, and the size and the hash of the payload are
     added.
     """
-    has_secret_hint = has_hint(payload)
+    has_secret_hint = may_have_secret and has_hint(payload)
     masked = mask_payload(type_, payload) if has_secret_hint else payload
     if len(masked) <= DETAIL_MAX and not (has_secret_hint and may_contain_secret(masked)):
         return decode_text(masked)

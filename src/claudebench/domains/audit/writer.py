@@ -14,9 +14,11 @@ the chain can be verified from there.
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
+from operator import attrgetter
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -26,6 +28,7 @@ from sqlalchemy import delete, func, select, update
 
 from claudebench.core.log.position import parse_position
 from claudebench.core.record.bulk_insert import BulkStatement
+from claudebench.core.record.driver import execute
 from claudebench.core.record.tables import AUDIT
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
@@ -64,7 +67,8 @@ ROWS_PER_READ = 500
 HEAD_CHECK_ROWS_MAX = 100_000
 LAG_POLL_S = 0.05
 log = structlog.get_logger("claudebench")
-_INSERT = BulkStatement("INSERT INTO audit ({columns}) SELECT {columns} FROM {rows}", AUDIT.columns)
+_INSERT = BulkStatement("INSERT INTO audit ({columns}) {values}", AUDIT.columns)
+_SELECT_NEWEST = "SELECT seq, id, mac, key FROM audit WHERE workspace = $1 ORDER BY seq DESC LIMIT 1"
 _ROW_COLUMNS = tuple(AUDIT.c[name] for name in AuditRow.__struct_fields__)
 
 
@@ -85,9 +89,8 @@ class AuditCheckResult:
 
 def read_newest(sql: Sql, workspace: str) -> AuditHead:
     """Return the newest row of a chain, or `EMPTY_HEAD`."""
-    columns = (AUDIT.c.seq, AUDIT.c.id, AUDIT.c.mac, AUDIT.c.key)
-    rows = sql.execute(select(*columns).where(AUDIT.c.workspace == workspace).order_by(AUDIT.c.seq.desc()).limit(1))
-    return next((AuditHead(*row) for row in rows), EMPTY_HEAD)
+    rows = execute(sql, _SELECT_NEWEST, (workspace,)).rows
+    return AuditHead(*rows[0]) if rows else EMPTY_HEAD
 
 
 def read_rows(sql: Sql, workspace: str, after: int, limit: int, upto: int | None = None) -> list[AuditRow]:
@@ -103,9 +106,8 @@ def append_rows(
 ) -> tuple[AuditHead, AuditHead]:
     """Append a row for each event that has none. Return the newest row before and after."""
     newest = read_newest(sql, workspace)
-    position = parse_position(newest.id)
-    new_events = (event for event in events if event.position > position)
-    rows = list(build_rows(keys, workspace, newest, new_events, chain))
+    first_new = bisect_right(events, parse_position(newest.id), key=attrgetter("position"))
+    rows = list(build_rows(keys, workspace, newest, events[first_new:], chain))
     _INSERT.run(sql, [(workspace, *msgspec.structs.astuple(row)) for row in rows])
     new_head = head_of(rows[-1]) if rows else newest
     return newest, new_head

@@ -11,7 +11,6 @@ from claudebench.domains.hooks import hooks
 from claudebench.domains.hooks.chain import ChainLink, HookChain
 from claudebench.domains.hooks.config_change import HookSettingsChecker
 from claudebench.domains.hooks.hooks import HookReports
-from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.hooks.questions import CallQuestions
 from claudebench.domains.hooks.recent_scripts import RecentScripts
 from claudebench.domains.hooks.worktrees import SessionWorktrees
@@ -76,6 +75,5 @@ DOMAIN = Domain(
     pattern=Pattern.CENTRALIZED,
     modules=(hooks,),
     services=_services,
-    projection=lambda _: DecisionProjection(),
     background=lambda server: {"guard": server[GuardProcess].run},
 )

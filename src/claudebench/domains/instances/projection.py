@@ -50,7 +50,7 @@ STATES = {
     "instance.unregistered": "LEFT",
 }
 _TEMPLATE = (
-    "INSERT INTO instances ({columns}) SELECT {columns} FROM {rows} WHERE true "
+    "INSERT INTO instances ({columns}) {values} "
     "ON CONFLICT (workspace, id) DO UPDATE SET "
     "state = excluded.state, changed_ms = excluded.changed_ms, ms = excluded.ms, seq = excluded.seq, "
     "incarnation = CASE WHEN excluded.incarnation > 0 THEN excluded.incarnation ELSE instances.incarnation END, "

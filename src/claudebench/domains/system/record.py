@@ -80,7 +80,7 @@ def _check_step(cursor: str, record: RecordQueries) -> str:
 
 
 COMMANDS = (status, verify, rebuild, list_workspaces)
-_STEP = {"section": "hook_decisions", "progress": 1.0, "checked": 0, "differences": []}
+_STEP = {"section": "instances", "progress": 1.0, "checked": 0, "differences": []}
 EXAMPLES = {
     "record.status": CommandDocs(
         (
@@ -102,6 +102,6 @@ EXAMPLES = {
     "record.list_workspaces": CommandDocs(
         (Example("one workspace", {}, {"workspaces": ["default"]}, (("task.create", {"text": "Fix the login"}),)),)
     ),
-    "record.verify": CommandDocs((Example("the last step", {"cursor": "hook_decisions:"}, _STEP),)),
-    "record.rebuild": CommandDocs((Example("the last step", {"cursor": "hook_decisions:"}, _STEP),)),
+    "record.verify": CommandDocs((Example("the last step", {"cursor": "instances:"}, _STEP),)),
+    "record.rebuild": CommandDocs((Example("the last step", {"cursor": "instances:"}, _STEP),)),
 }

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import UNSET, Raw
-from sqlalchemy import and_, func, or_, select, tuple_
+from sqlalchemy import func, or_, select, tuple_
 
 from claudebench.core.log.event import Event, TraceContext
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.record.rows import format_position
-from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.core.resilience.policy import COSTLY_WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -23,7 +22,7 @@ from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CREATE, CREATED
 from claudebench.domains.tasks.model import TaskHistoryRequest, TaskPage, task_number
 from claudebench.domains.tasks.stored_task import OptionalTaskState, TaskState, decode_spec, make_task, set_result
-from claudebench.domains.tasks.tables import HISTORY, TASKS
+from claudebench.domains.tasks.tables import TASKS, task_events
 from claudebench.errors import NotFound
 
 if TYPE_CHECKING:
@@ -185,19 +184,11 @@ class TaskHistory(msgspec.Struct):
 
 def read_events(connection: Connection, workspace: str, n: int, limit: int) -> list[Event]:
     """Return the newest events of a task, oldest first."""
-    columns = (
-        EVENT_ROWS.c.ms,
-        EVENT_ROWS.c.seq,
-        EVENT_ROWS.c.type,
-        EVENT_ROWS.c.subject,
-        EVENT_ROWS.c.actor,
-        EVENT_ROWS.c.at_ms,
-    )
+    columns = task_events(connection, workspace, n).c
     query = (
-        select(*columns, EVENT_ROWS.c.payload, EVENT_ROWS.c.meta)
-        .join(HISTORY, and_(*(EVENT_ROWS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
-        .where(HISTORY.c.workspace == workspace, HISTORY.c.n == n, HISTORY.c.type.not_in(LEFT_OUT))
-        .order_by(HISTORY.c.ms.desc(), HISTORY.c.seq.desc())
+        select(*columns["ms", "seq", "type", "subject", "actor", "at_ms", "payload", "meta"])
+        .where(columns.type.not_in(LEFT_OUT))
+        .order_by(columns.ms.desc(), columns.seq.desc())
         .limit(limit)
     )
     events = []

@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
-from sqlalchemy import and_, select, tuple_
+from sqlalchemy import select, tuple_
 
 from claudebench.core.log.event import EventPayload, EventType, Position
 from claudebench.core.log.position import parse_position
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.record.queries import RecordQueries
-from claudebench.core.record.tables import EVENT_ROWS
 from claudebench.core.resilience.policy import UNLIMITED, WAITING
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
@@ -28,7 +27,7 @@ from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.examples import CLAIMED, HOLDER
 from claudebench.domains.tasks.model import Id, TaskReportRequest, TaskRequest, TimeoutMs, task_number
-from claudebench.domains.tasks.tables import HISTORY
+from claudebench.domains.tasks.tables import task_events
 from claudebench.errors import LimitReached, NotFound, Stale
 from claudebench.guard.secrets.redaction import mask_text
 from claudebench.worker.job import OutputKind
@@ -184,11 +183,11 @@ class OutputStore:
 
 def read_record(connection: Database, workspace: str, n: int, after: str, end: str) -> OutputPage:
     """Return a page of the task's output from the SQL record, after the position `after` and up to `end`."""
-    position = (HISTORY.c.ms, HISTORY.c.seq)
+    columns = task_events(connection, workspace, n).c
+    position = (columns.ms, columns.seq)
     query = (
-        select(*position, EVENT_ROWS.c.payload)
-        .join(EVENT_ROWS, and_(*(EVENT_ROWS.c[name] == HISTORY.c[name] for name in ("workspace", "ms", "seq"))))
-        .where(HISTORY.c.workspace == workspace, HISTORY.c.n == n, HISTORY.c.type == "task.output")
+        select(*position, columns.payload)
+        .where(columns.type == "task.output")
         .where(tuple_(*position) > parse_position(after), tuple_(*position) <= parse_position(end))
         .order_by(*position)
         .limit(PAGE_EVENTS)

@@ -1,4 +1,4 @@
-"""Writes the last state and the history of each task to SQL, and compares them with the store.
+"""Writes the last state of each task to SQL, and compares it with the store.
 
 Each event contains the whole state of its task, so a batch needs one update per task: the last state, and all changes
 of text, metadata, result and error. A batch can be applied again, also to rows that were repaired from the store.
@@ -13,6 +13,7 @@ the position of the last event that changed it.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -29,8 +30,6 @@ from claudebench.domains.tasks.model import FINISHED
 from claudebench.domains.tasks.stored_task import StoredTask, decode_spec, decode_state, merge_metadata
 from claudebench.domains.tasks.tables import (
     DELETE_TASKS,
-    HISTORY,
-    INSERT_HISTORY,
     INSERT_TASKS,
     REPAIR_TASKS,
     TASKS,
@@ -92,7 +91,6 @@ class _TaskEvent(msgspec.Struct, rename="camel"):
     description: str | None = None
     arguments: Raw | UnsetType = UNSET
     reason: str = ""
-    dependency_status: str = ""
 
     def state_values(self) -> tuple[Any, ...]:
         """Return the values of STATE_COLUMNS."""
@@ -133,7 +131,7 @@ class TaskChange(msgspec.Struct):
 
     def add(self, entry: LogEntry, event: _TaskEvent) -> None:
         """Fold the task's next event into this change."""
-        self.position = entry.position
+        self.position = (entry.ms, entry.seq)
         self.deleted = entry.type == "task.deleted"
         if event.status:
             self.state = event
@@ -166,13 +164,6 @@ _decode_doc = msgspec.json.Decoder(_TaskDoc).decode
 _decode_string = msgspec.json.Decoder(str).decode
 _decode_metadata = msgspec.json.Decoder(dict[str, Raw]).decode
 _encode = msgspec.json.Encoder().encode
-
-
-def _history_row(workspace: str, n: int, entry: LogEntry, event: _TaskEvent) -> tuple[Any, ...]:
-    return (
-        workspace, n, entry.ms, entry.seq, entry.type, event.status, event.assigned_to, event.epoch, event.attempts,
-        entry.actor, entry.at_ms, event.reason or event.dependency_status,
-    )  # fmt: skip
 
 
 def _apply_changes(connection: Connection, workspace: str, changes: dict[int, TaskChange]) -> None:
@@ -242,24 +233,19 @@ def _decode_optional(value: Raw | UnsetType) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class TaskProjection:
-    """Keeps the SQL tables of tasks in step with the event log, and compares them with the store."""
+    """Keeps the SQL table of tasks in step with the event log, and compares it with the store."""
 
     store: Store
     name: str = "tasks"
 
     @staticmethod
     def apply(connection: Connection, workspace: str, events: Sequence[LogEntry]) -> None:
-        """Write a batch of events to SQL: a history row for each task event, and one combined change for each task."""
-        changes: dict[int, TaskChange] = {}
-        history: list[tuple[Any, ...]] = []
+        """Write a batch of events to SQL, as one combined change for each task."""
+        changes: defaultdict[int, TaskChange] = defaultdict(TaskChange)
         for entry in events:
             if entry.type.startswith("task."):
-                n = int(entry.subject[2:])
-                event = decode_event(entry.payload)
-                changes.setdefault(n, TaskChange()).add(entry, event)
-                history.append(_history_row(workspace, n, entry, event))
+                changes[int(entry.subject[2:])].add(entry, decode_event(entry.payload))
         if changes:
-            INSERT_HISTORY.run(connection, history)
             _apply_changes(connection, workspace, changes)
 
     def max_task_number(self, connection: Connection, workspace: str) -> int:
@@ -268,9 +254,8 @@ class TaskProjection:
     def roll_back(self, connection: Connection, workspace: str, after: StreamId) -> None:
         """Delete the rows that were written by events after the position `after`."""
         ms, seq = after
-        for table in (TASKS, HISTORY):
-            is_later = or_(table.c.ms > ms, and_(table.c.ms == ms, table.c.seq > seq))
-            connection.execute(delete(table).where(table.c.workspace == workspace, is_later))
+        is_later = or_(TASKS.c.ms > ms, and_(TASKS.c.ms == ms, TASKS.c.seq > seq))
+        connection.execute(delete(TASKS).where(TASKS.c.workspace == workspace, is_later))
 
     async def expire(self, database: Database, workspace: str, upto: StreamId) -> None:
         """Delete the tasks that had ended by the position `upto`, unless the store still has them."""
@@ -327,8 +312,7 @@ def _read_created_upto(connection: Connection, workspace: str, after: int, upto:
 
 
 def _delete_tasks(connection: Connection, workspace: str, numbers: list[int]) -> None:
-    for table in (TASKS, HISTORY):
-        connection.execute(delete(table).where(table.c.workspace == workspace, table.c.n.in_(numbers)))
+    connection.execute(delete(TASKS).where(TASKS.c.workspace == workspace, TASKS.c.n.in_(numbers)))
 
 
 def _in_chunk(workspace: str, chunk: ProjectionChunk) -> tuple[Any, ...]:

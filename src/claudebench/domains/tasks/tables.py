@@ -1,4 +1,4 @@
-"""The tables of tasks and their history in the SQL record, and the statements that change them.
+"""The table of tasks in the SQL record, and the statements that change it. A task's history is in `events`.
 
 A row changes only if the event is newer than the row, so a batch can be applied again.
 """
@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import BigInteger, Boolean, Column, Integer, Table, Text
+from sqlalchemy import BigInteger, Boolean, Column, Integer, Table, Text, text
 
 from claudebench.core.record.bulk_insert import BulkStatement
-from claudebench.core.record.tables import METADATA
+from claudebench.core.record.tables import EVENT_ROWS, IS_TASK_EVENT, METADATA
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+    from sqlalchemy import Connection, Subquery
 
 TASKS = Table(
     "tasks",
@@ -52,23 +54,6 @@ TASKS = Table(
     Column("agent", Text),  # '' if the choice was removed
     sqlite_with_rowid=False,
 )
-HISTORY = Table(
-    "task_history",
-    METADATA,
-    Column("workspace", Text, primary_key=True),
-    Column("n", BigInteger, primary_key=True),
-    Column("ms", BigInteger, primary_key=True),
-    Column("seq", BigInteger, primary_key=True),
-    Column("type", Text, nullable=False),
-    Column("status", Text, nullable=False),
-    Column("assigned_to", Text, nullable=False),
-    Column("epoch", BigInteger, nullable=False),
-    Column("attempts", Integer, nullable=False),
-    Column("actor", Text, nullable=False),
-    Column("at_ms", BigInteger, nullable=False),
-    Column("reason", Text, nullable=False),
-    sqlite_with_rowid=False,
-)
 STATE_COLUMNS = (
     *("status", "priority", "assigned_to", "epoch", "attempts", "max_attempts", "lease_ms", "created_ms"),
     *("updated_ms", "finished_ms", "dead_letter", "waits_for", "blocked", "lost", "releases", "run_at_ms"),
@@ -92,7 +77,7 @@ def _upsert(operator: str, columns: list[Column[Any]]) -> BulkStatement:
     """Return an insert that replaces an existing row if `old position <operator> new position`."""
     values = _set((column.name for column in TASKS.columns if not column.primary_key), "excluded")
     return BulkStatement(
-        "INSERT INTO tasks ({columns}) SELECT {columns} FROM {rows} WHERE true ON CONFLICT (workspace, n) "
+        "INSERT INTO tasks ({columns}) {values} ON CONFLICT (workspace, n) "
         f"DO UPDATE SET {values} WHERE (tasks.ms, tasks.seq) {operator} (excluded.ms, excluded.seq)",
         columns,
     )
@@ -127,7 +112,14 @@ DELETE_TASKS = BulkStatement(
     f"UPDATE tasks SET deleted = true, {_set(_POSITION_COLUMNS, 'v')} FROM {{rows}} {_IF_NEWER}",
     _columns(*_POSITION_COLUMNS),
 )
-INSERT_HISTORY = BulkStatement(
-    "INSERT INTO task_history ({columns}) SELECT {columns} FROM {rows} WHERE true ON CONFLICT DO NOTHING",
-    HISTORY.columns,
-)
+
+
+def task_events(connection: Connection, workspace: str, n: int) -> Subquery:
+    """Return a subquery with a task's rows of `events`, without those that the store has lost."""
+    # SQLite has no statistics about the table, and would scan the whole workspace by its primary key.
+    source = "events INDEXED BY events_by_task" if connection.dialect.name == "sqlite" else "events"
+    query = text(
+        f"SELECT * FROM {source} "
+        f"WHERE {IS_TASK_EVENT.text} AND workspace = :workspace AND subject = :subject AND NOT lost"
+    )
+    return query.bindparams(workspace=workspace, subject=f"t-{n}").columns(*EVENT_ROWS.columns).subquery()

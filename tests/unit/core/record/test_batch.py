@@ -8,24 +8,26 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
-from sqlalchemy import Connection, select
+from sqlalchemy import Connection, select, text, update
+from sqlalchemy.event import listen
 
 from claudebench.core.record import batch as writing
 from claudebench.core.record.batch import EventBatch, PositionConflict
 from claudebench.core.record.projection import ProjectionChunk
 from claudebench.core.record.rows import LogEntry
 from claudebench.core.record.tables import EVENT_ROWS
-from claudebench.domains.hooks.projection import DecisionProjection
 from claudebench.domains.instances.projection import InstanceProjection
+from claudebench.domains.tasks.history import read_events
+from claudebench.domains.tasks.output import read_record
 from claudebench.domains.tasks.projection import TaskProjection
-from claudebench.domains.tasks.tables import HISTORY, TASKS
+from claudebench.domains.tasks.tables import TASKS
 
 if TYPE_CHECKING:
     from claudebench.core.record.database import Database
 
 STORE: Any = None
 TASK_PROJECTION = TaskProjection(STORE)
-PROJECTIONS = (TASK_PROJECTION, InstanceProjection(STORE), DecisionProjection())
+PROJECTIONS = (TASK_PROJECTION, InstanceProjection(STORE))
 
 
 def event(number: int, type_: str, n: int, status: str, **fields: Any) -> LogEntry:
@@ -67,7 +69,7 @@ async def test_a_batch_is_written_once(database: Database) -> None:
     for stale in ("", "1-7"):
         with pytest.raises(PositionConflict):
             await write(database, stale, created(2, 2))
-    assert await count(database, EVENT_ROWS) == await count(database, TASKS) == await count(database, HISTORY) == 1
+    assert await count(database, EVENT_ROWS) == await count(database, TASKS) == 1
     assert await database.read(partial(writing.read_positions, workspaces=["w"])) == {"w": "1-1"}
 
 
@@ -107,6 +109,48 @@ async def test_old_events_do_not_change_newer_rows(database: Database) -> None:
     assert ((await task_row(database, 1))["text"], (await task_row(database, 1))["status"]) == ("as read", "failed")
     await write(database, "1-3", event(6, "task.updated", 1, "pending", patch={"text": "new"}))
     assert ((await task_row(database, 1))["text"], (await task_row(database, 1))["status"]) == ("new", "pending")
+
+
+async def test_history_is_read_from_the_events(database: Database) -> None:
+    """A task's history and its view omit lost events, other tasks, and other events about the task."""
+    await add_workspace(database)
+    released = event(2, "task.released", 1, "pending", assignedTo="a", reason="C:\\u0000", error="\0")
+    foreign = LogEntry(1, 6, "x.noted", "no task", "", 6, b"no json", b"")
+    others = (created(3, 11), event(4, "x.noted", 1, ""), event(5, "task.claimed", 1, "in_progress"), foreign)
+    await write(database, "", created(1, 1), released, *others)
+    lose_claim = update(EVENT_ROWS).where(EVENT_ROWS.c.seq == 5).values(lost=True)
+    await database.write(lambda connection: connection.execute(lose_claim).close())
+
+    history = await database.read(partial(read_events, workspace="w", n=1, limit=10))
+    assert [each.id for each in history] == ["1-1", "1-2"]
+    view = text("SELECT * FROM task_history WHERE n = 1 ORDER BY seq")
+    assert await database.read(lambda connection: list(map(tuple, connection.execute(view)))) == [
+        ("w", 1, 1, 1, "task.created", "pending", "", 1, 0, "w", 1, ""),
+        ("w", 1, 1, 2, "task.released", "pending", "a", 2, 0, "w", 2, "C:\\u0000"),
+    ]
+
+
+async def test_history_and_output_use_the_index(database: Database) -> None:
+    """Reading a task's history or output does not scan the events of other tasks."""
+    await add_workspace(database)
+    await write(database, "", *(created(n, n) for n in range(1, 500)))
+
+    def explain(connection: Connection) -> list[str]:
+        queries = []
+
+        def collect(statement: str, parameters: Any, **_: object) -> None:
+            queries.append((statement, parameters))
+
+        listen(connection, "before_cursor_execute", collect, named=True)
+        read_events(connection, "w", 1, limit=10)
+        read_record(connection, "w", 1, after="1-0", end="1-500")
+        prefix = "EXPLAIN QUERY PLAN " if connection.dialect.name == "sqlite" else "EXPLAIN "
+        return [str(connection.exec_driver_sql(prefix + query, values).all()) for query, values in tuple(queries)]
+
+    history_plan, output_plan = await database.read(explain)
+    assert "events_by_task" in history_plan
+    assert "events_by_task" in output_plan
+    assert "TEMP B-TREE" not in history_plan + output_plan
 
 
 async def test_invalid_events(database: Database) -> None:

@@ -57,6 +57,17 @@ def test_rows_depend_only_on_events() -> None:
     assert len({row.mac for row in pieces}) == 50
 
 
+def test_a_secret_is_masked_anywhere_in_a_batch() -> None:
+    """The only secret of a batch is masked in the detail and the outcome, whichever event has it."""
+    token = "ghp_" + "a1B2" * 9
+    for at in range(70):
+        events = [event(n) for n in range(70)]
+        payload = msgspec.json.encode({"decision": token})
+        events[at] = msgspec.structs.replace(events[at], type="vote.cast", payload=payload)
+        row = list(build_rows(KEYS, WORKSPACE, EMPTY_HEAD, events))[at]
+        assert (row.outcome, row.detail) == ("***", '{"decision":"***"}')
+
+
 def test_rows_without_a_caller_keep_their_signature() -> None:
     """A chain from before rows had a member, a machine and an address is still valid."""
     *_, former, of_member = build_chain(5)
