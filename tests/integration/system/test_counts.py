@@ -3,7 +3,7 @@
 Each operation runs alone 25 times. Timers and background loops add to some runs, so the third-lowest count of each
 function and command is used; a rare short run does not set it either. The time of the scripts stands still, so that no
 sweep is due, which costs each script one HEXISTS. The server has no SQL record, whose work follows later and in
-batches. `CONTRIBUTING.md` describes the option `--counts`.
+batches; one batch is counted separately. `CONTRIBUTING.md` describes the option `--counts`.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from tests.integration.agent_sessions import AgentSession
 from tests.support import call_counts
+from tests.support.record_counts import count_recorded_tasks
 
 from claudebench import Job, Worker
 from claudebench.core.store.address import StoreAddress
@@ -140,6 +141,7 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
             meter = Meter(server, store)
             async with busy_worker(server) as next_task:
                 await meter.measure("worker task", next_task, with_client=True)
+            meter.counts |= await count_recorded_tasks(store, folder)
             await meter.measure("task.create", lambda n: client.call("task.create", text=f"Fix test {n}"))
             await meter.measure("batch of 16 task.create", lambda n: client.rpc(enqueue_batch(n)))
             agent = await AgentSession(client).join()

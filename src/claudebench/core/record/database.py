@@ -230,7 +230,7 @@ class Database:
         """
         if self.is_migrated:
             return
-        if self.address.url and await self.write(is_outdated):
+        if not self.address.file and await self.write(is_outdated):
             patient = Database(self.address, write_timeout_s=MIGRATION_TIMEOUT_S)
             try:
                 await patient.write(migrate)

@@ -40,12 +40,11 @@ class LogEntry(msgspec.Struct, frozen=True, gc=False):
 def parse_entry(id_: bytes, fields: Sequence[bytes]) -> LogEntry:
     """Decode a stream entry, whose `fields` alternate between names and values."""
     ms, _, seq = id_.partition(b"-")
-    match fields:
-        case [b"type", type_, b"subject", subject, b"actor", actor, b"at", at, b"payload", payload, b"meta", meta]:
-            pass  # the usual order needs no dict
-        case _:
-            values = dict(zip(fields[::2], fields[1::2], strict=True))
-            type_, subject, actor, at, payload, meta = map(values.__getitem__, _FIELDS)
+    if fields[:12:2] == _FIELDS:  # the usual order, without building a dict
+        type_, subject, actor, at, payload, meta = fields[1:12:2]
+    else:
+        values = dict(zip(fields[::2], fields[1::2], strict=True))
+        type_, subject, actor, at, payload, meta = (values[name] for name in _FIELDS)
     return LogEntry(int(ms), int(seq), type_.decode(), subject.decode(), actor.decode(), int(at), payload, meta)
 
 
