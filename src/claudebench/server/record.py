@@ -94,6 +94,7 @@ class ServerRecord:
         connection = self._services.connection
         workspaces = self._services[Workspaces]
         connection.on_change = partial(_on_change, workspaces, self.projector)
+        connection.on_routine_change = partial(_on_routine_change, workspaces, self.projector)
         if not self._may_project:
             return
         if self.projector:
@@ -179,7 +180,23 @@ def _report_release(services: Services) -> None:
 
 
 def _on_change(workspaces: Workspaces, projector: Projector | None, workspace: str) -> None:
-    """Register a workspace that this process has changed, and notify the projector of the change."""
+    """Register a workspace that this process has changed, wake the loops, and notify the projector."""
+    idle = workspaces.connection.idle
+    if idle.is_idle:
+        idle.wake()
     workspaces.add(workspace)
     if projector:
+        projector.notify_change(workspace)
+
+
+def _on_routine_change(workspaces: Workspaces, projector: Projector | None, workspace: str) -> None:
+    """Register the workspace of a routine change, such as a tool call. Only the projector is notified."""
+    idle = workspaces.connection.idle
+    idle.has_routine_changes = True
+    workspaces.add(workspace)
+    if not projector:
+        return
+    if idle.is_only_client:  # so every query passes through this process, and can end the delay
+        projector.notify_routine_change(workspace)
+    else:
         projector.notify_change(workspace)

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
+OWN_CLIENTS = 3  # the connections for commands, for reads that wait, and for Pub/Sub
 EMBEDDED_WITHIN_S = 60.0  # includes loading the data
 EXTERNAL_WITHIN_S = 10.0
 SYNC_BEHIND_MAX_S = 2.5
@@ -91,6 +92,8 @@ class ServerStore:
         # Reads that wait for events get a connection of their own, except in a cluster.
         self.blocking = self.connection if self.connection.is_cluster else connect(stream.SCRIPTS)
         self.connection.idle.pause_s = timeouts.idle_pause_s
+        if self._embedded:  # a proxy in front of another store could hide its clients
+            self.connection.idle.own_clients = OWN_CLIENTS
         self.blocking.idle = self.connection.idle
         if not self._settings.redis_url:
             # The embedded store writes to this machine's disk. If that fills up, the reserved space is freed.

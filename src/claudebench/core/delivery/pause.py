@@ -91,6 +91,8 @@ class DeliveryPause:
         """Run a step of the script `pause`, and update `state` from the reply."""
         reason, *times = await self.connection.run(PAUSE, NO_WORKSPACE, self.given_ms(), step, text)
         self.state = PauseState(reason.decode(), *times)
+        if step != "read":
+            self.connection.idle.wake()  # the loops that start and stop deliveries
 
 
 def _identify(data_dir: Path) -> str:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.workspaces import Workspaces
 
-TRIM = LuaScript(__package__, "trim")
+TRIM = LuaScript(__package__, "trim", is_routine=True)
 SCRIPTS = (TRIM,)
 
 DAY_MS = 86_400_000

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
 
 APPEND = LuaScript(__package__, "append")
-APPEND_ONCE = LuaScript(__package__, "append_once")
+APPEND_ONCE = LuaScript(__package__, "append_once", is_routine=True)
 PAGE = LuaScript(__package__, "page")
 SEARCH = LuaScript(__package__, "search")
 POSITION = LuaScript(__package__, "position")
@@ -128,7 +128,7 @@ class EventLog:
             ValueError: the event type is not declared.
         """
         self.catalogue.check_type(type_)
-        self.connection.on_change(origin.workspace)
+        self.connection.on_routine_change(origin.workspace)
         arguments = (*origin.script_arguments, type_, subject, payload, *attempt, *previous)
         # Bypass a Cluster's router: it may resend the call on another socket, but a writer must be one socket.
         return self.connection.at(origin.workspace).run(

@@ -6,9 +6,9 @@ cannot write a batch twice.
 
 The projector reads a workspace with new events every 50 ms, and a workspace with instances at least once a second
 (every 10 s while the server is idle). It reads other workspaces after a change (`notify_change`) and otherwise in
-rotation. Under load it pauses for 200 ms to fill its batches, unless a query waits for the record (`hurry`). It retries
-failed writes until they succeed. After ten seconds of failures it gives up the role if another server runs, which may
-reach the database.
+rotation. To fill its batches, it pauses for 200 ms under load and for 800 ms after a tool call, unless a query needs
+the events (`hurry`, `flush`). It retries failed writes until they succeed. After ten seconds of failures it gives up
+the role if another server runs, which may reach the database.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from claudebench.core.log.position import parse_position
 from claudebench.core.record import batch
 from claudebench.core.record.batch import EventBatch, PositionConflict
 from claudebench.core.record.rows import format_position
+from claudebench.core.store.idle import TIMER_ERROR_S
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.errors import ClaudeBenchError, Stale, TimedOut
@@ -54,6 +55,10 @@ POLL_MIN_S = 0.05
 POLL_MAX_S = 1.0
 LOAD_POLL_S = 0.2  # the pause under load, which makes the batches larger
 LOAD_EVENTS = 25  # a batch of this size indicates load; the overhead of a batch equals this many events
+GATHER_S = 0.8  # the pause after a routine change; the record's usual lag must stay below a second
+GATHERED_LOAD_EVENTS = LOAD_EVENTS * GATHER_S / LOAD_POLL_S
+FLUSH_WITHIN_MS = 250
+ROUND_EVERY_S = 0.5
 IDLE_POLL_S = 10.0  # so that an idle server reports a database that is down
 RETRY_MIN_S = 0.2
 RETRY_MAX_S = 2.0
@@ -72,6 +77,8 @@ class WorkspaceProgress:
     pause_s: float = POLL_MIN_S
     awaited_until_s: float = 0.0  # until then, a read is assumed to wait for the record
     behind_since_s: float | None = None
+    is_gathering: bool = False  # the next read is delayed, because only routine changes wait for it
+    is_under_load: bool = False
 
     @property
     def behind_ms(self) -> int:
@@ -83,6 +90,19 @@ class WorkspaceProgress:
             self.behind_since_s = None
         elif self.behind_since_s is None:
             self.behind_since_s = monotonic()
+
+    def plan_read(self, page: RawLogPage, *, is_changed: bool) -> None:
+        """Set the time of the read after `page`. `is_changed` is whether a change was reported since its read began."""
+        self.is_under_load = len(page.raw_entries) >= (GATHERED_LOAD_EVENTS if self.is_gathering else LOAD_EVENTS)
+        if self.is_gathering and page.is_last and not self.is_under_load:
+            self.is_gathering = is_changed
+            self.next_read_s = monotonic() + (GATHER_S if is_changed else POLL_MAX_S)
+            return
+        self.is_gathering = False
+        self.pause_s = POLL_MIN_S if page.raw_entries else min(self.pause_s * 2, POLL_MAX_S)
+        may_collect_more = self.is_under_load and self.awaited_until_s < monotonic()  # unless a read is waiting
+        pause_s = LOAD_POLL_S if may_collect_more else self.pause_s
+        self.next_read_s = monotonic() + (pause_s if page.is_last else 0.0)
 
 
 @dataclass(slots=True)
@@ -126,6 +146,8 @@ class Projector:
     events_before_rebuild: int | None = None  # `stats.events` when a rebuild began; None unless one is running
     lease: RoleLease | None = None
     _gap_check_at_s: float = 0.0
+    _idle_poll_at_s: float = 0.0
+    _pause: asyncio.Timeout | None = None  # ends the pause between two rounds
     _backoff: ExponentialBackoff = field(default_factory=lambda: ExponentialBackoff(RETRY_MIN_S, RETRY_MAX_S))
 
     @property
@@ -208,6 +230,15 @@ class Projector:
                         await self.hurry_holder(workspace)
             await asyncio.sleep(WAIT_POLL_S)
 
+    async def flush(self, workspace: str) -> None:
+        """Record the events that are being gathered, so that a query sees them. Gives up if that is slow or fails."""
+        progress = self.progress.get(workspace)
+        if progress and progress.is_gathering and not self.last_error:
+            with suppress(ClaudeBenchError, TimeoutError):
+                async with asyncio.timeout(FLUSH_WITHIN_MS / 1000):
+                    page = await self.log_reader.read_after(workspace, progress.position, limit=1)
+                    await self.wait_for(workspace, format_position(page.newest), FLUSH_WITHIN_MS)
+
     async def _recorded_position(self, workspace: str) -> StreamId:
         """Return a workspace's last recorded position: from memory if this server writes it, otherwise from SQL."""
         if self.lease and workspace in self.progress:
@@ -219,9 +250,27 @@ class Projector:
         """Read the log of an idle workspace soon, because something has changed there."""
         self.unread.add(workspace)
         progress = self.progress.get(workspace)
-        if progress and progress.pause_s > POLL_MIN_S:
+        if not progress:
+            self._end_pause_by(monotonic() + POLL_MIN_S)
+        elif progress.pause_s > POLL_MIN_S:
+            progress.is_gathering = False
             progress.pause_s = POLL_MIN_S
             progress.next_read_s = min(progress.next_read_s, monotonic() + POLL_MIN_S)
+            self._end_pause_by(monotonic() + POLL_MIN_S)
+
+    def notify_routine_change(self, workspace: str) -> None:
+        """Read the log of a workspace within `GATHER_S`, so that several tool calls share one transaction."""
+        if workspace in self.unread:
+            return
+        progress = self.progress.get(workspace)
+        if not progress or progress.is_under_load or progress.awaited_until_s > monotonic():
+            self.notify_change(workspace)
+            return
+        self.unread.add(workspace)
+        progress.is_gathering = True
+        progress.pause_s = POLL_MAX_S
+        progress.next_read_s = monotonic() + GATHER_S
+        self._end_pause_by(progress.next_read_s)
 
     def hurry(self, workspace: str) -> None:
         """Read the log of a workspace now, and for a second without the longer pauses, because a read waits for it."""
@@ -230,6 +279,7 @@ class Projector:
         if progress := self.progress.get(workspace):
             if progress.awaited_until_s < monotonic():
                 progress.next_read_s = 0.0
+                self._end_pause_by(0.0)
             progress.awaited_until_s = monotonic() + POLL_MAX_S
 
     async def recover_store(self) -> None:
@@ -329,13 +379,14 @@ class Projector:
 
     async def _run_round(self) -> None:
         """Write one batch for every workspace that is due, then sleep until the next round."""
+        names: list[str] = []
         try:
             await self._prepare()
-            await self._refresh_gaps()
-            names = self._reachable(dict.fromkeys((*self.unread, *self.workspaces_to_read())))
+            polled = await self._begin_poll()
+            names = self._reachable(dict.fromkeys((*self.unread, *polled)))
             await self._add_workspaces([name for name in names if name not in self.progress])
             for workspace in names:
-                if self.progress[workspace].next_read_s <= monotonic():
+                if self.progress[workspace].next_read_s <= monotonic() + TIMER_ERROR_S:
                     await self._advance(workspace, self.progress[workspace])
             self._finish_rebuild()
             self._clear_error()
@@ -347,11 +398,45 @@ class Projector:
         except Exception as error:
             log.exception("the projector failed with an unexpected error and will retry")
             await self._handle_error(error)
-        due = (self.progress[name].next_read_s for name in self._reachable(self.unread) if name in self.progress)
-        next_due_s = min(due, default=float("inf"))
-        pause_s = min(max(0.0, next_due_s - monotonic()), POLL_MIN_S)
-        idle_pause_s = 0.0 if self.unread or self.last_error else IDLE_POLL_S
-        await self.leases.connection.idle.sleep(pause_s, idle_pause_s)
+        await self._pause_after(names)
+
+    async def _begin_poll(self) -> Iterable[str]:
+        """Return the workspaces to read even without a reported change. An idle server rarely reads any."""
+        if self.leases.connection.idle.is_idle and not self.last_error and monotonic() < self._idle_poll_at_s:
+            return ()
+        self._idle_poll_at_s = monotonic() + IDLE_POLL_S / 2
+        await self._refresh_gaps()
+        return self.workspaces_to_read()
+
+    async def _pause_after(self, names: list[str]) -> None:
+        """Sleep until the next poll, or until a changed workspace or one of the last round's `names` is due."""
+        idle = self.leases.connection.idle
+        soon_s = monotonic() + POLL_MIN_S
+        due_s = [soon_s] if self.last_error else []
+        for name in self._reachable((*self.unread, *names)):
+            progress = self.progress.get(name)
+            if not progress:
+                due_s.append(soon_s)
+            elif name in self.unread:
+                due_s.append(progress.next_read_s)
+            elif progress.pause_s < POLL_MAX_S or not idle.is_idle:
+                due_s.append(max(progress.next_read_s, soon_s))  # so that the polls of many workspaces share a round
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None) as self._pause:
+                    if due_s:
+                        self._end_pause_by(min(due_s))
+                    await idle.sleep(ROUND_EVERY_S, IDLE_POLL_S)
+        finally:
+            self._pause = None
+
+    def _end_pause_by(self, time_s: float) -> None:
+        """Start the next round at this time at the latest. During a round, `_pause_after` does that later."""
+        if self._pause and not self._pause.expired():
+            end_s = asyncio.get_running_loop().time() + time_s - monotonic()  # the loop has a clock of its own
+            planned_s = self._pause.when()
+            if planned_s is None or end_s < planned_s:
+                self._pause.reschedule(end_s)
 
     def _reachable(self, names: Iterable[str]) -> list[str]:
         """Leave out the workspaces of a shard that is down, whose errors would end each round."""
@@ -403,11 +488,9 @@ class Projector:
         if has_work:
             await self._save_position(workspace, progress.position)
         progress.set_behind(is_behind=not page.is_last)
-        progress.pause_s = POLL_MIN_S if page.raw_entries else min(progress.pause_s * 2, POLL_MAX_S)
-        is_under_load = len(page.raw_entries) >= LOAD_EVENTS
-        may_collect_more = is_under_load and progress.awaited_until_s < monotonic()  # unless a read is waiting
-        pause_s = LOAD_POLL_S if may_collect_more else progress.pause_s
-        progress.next_read_s = monotonic() + (pause_s if page.is_last else 0.0)
+        progress.plan_read(page, is_changed=workspace in self.unread)
+        if progress.is_under_load:
+            self.leases.connection.idle.wake()  # the log needs trimming, even if all its events are routine
 
     async def _save_position(self, workspace: str, position: str) -> None:
         """Report the committed position to the store, which trims only recorded events, and save the audit head.

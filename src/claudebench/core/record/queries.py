@@ -78,6 +78,8 @@ class RecordQueries:
         await projector.database.prepare()
         if after:
             await projector.wait_for(workspace, after, timeout_ms)
+        else:
+            await projector.flush(workspace)
         return await projector.database.read(query)
 
     async def status(self, workspace: str) -> RecordStatus:

@@ -127,6 +127,7 @@ class Connection:
         self.is_disk_low: Callable[[], bool] = lambda: False
         self.on_full_disk: Callable[[], None] = lambda: None
         self.on_change: Callable[[str], object] = str  # called with the workspace before each change is sent
+        self.on_routine_change: Callable[[str], object] = str  # called instead if the script `is_routine`
         self.witness = ChangeObserver()
         self._changes: deque[tuple[str, asyncio.Future[Any]]] = deque()  # (workspace, reply) that `witness` must see
         self.checked: set[str] = set()  # the workspaces that `witness` has checked on this socket
@@ -261,7 +262,10 @@ class Connection:
 
         It is confirmed if `script.is_confirmed`. While too few replicas confirm, it is then refused (`not_done`).
         """
-        self.on_change(origin.workspace)
+        if script.is_routine:
+            self.on_routine_change(origin.workspace)
+        else:
+            self.on_change(origin.workspace)
         confirmations = self._confirmations if script.is_confirmed else None
         if confirmations and confirmations.lacks_replicas:
             raise confirmations.error("not_done")
@@ -285,6 +289,8 @@ class Connection:
         """Send one text of a script, preceded by the check for lost changes and the `ScriptCheck` if they are due."""
         if script.grows and self.is_disk_low():
             raise LimitReached("the disk of the store is nearly full; free some space", reason="disk")
+        if script.changes and not script.is_routine:
+            self.idle.has_other_changes = True
         if workspace not in self.checked and (script.changes or workspace == "_") and self.is_up:
             self.witness.check(self, workspace)  # ahead of each call, until the store has accepted one
         check = SCRIPT_CHECK.get() if self.has_checks else None

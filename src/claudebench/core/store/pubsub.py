@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import hiredis
 
+from claudebench.core.store.idle import align_pause
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, StoreSocket
 from claudebench.errors import ClaudeBenchError, Unavailable
 from claudebench.retry import ExponentialBackoff
@@ -114,7 +115,7 @@ class PubSub:
         """Return when the socket is closed, or silent for too long."""
         while not socket.closed.done() and monotonic() - socket.last_received_s < SILENCE_MAX_S:
             socket.send("PING")
-            await asyncio.wait((socket.closed,), timeout=PING_EVERY_S)
+            await asyncio.wait((socket.closed,), timeout=align_pause(PING_EVERY_S))
 
     def _dispatch(self, reply: Any) -> None:
         """Pass a published message to its channel's handler, or mark a subscription as confirmed."""

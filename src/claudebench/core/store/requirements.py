@@ -28,7 +28,7 @@ TRIALS: Final = {
 
 
 async def read_infos(connection: Connection) -> list[dict[str, str]]:
-    command = ("INFO", "server", "memory", "persistence", "stats", "replication")
+    command = ("INFO", "server", "clients", "memory", "persistence", "stats", "replication")
     return [parse_info(await primary.command(*command)) for primary in connection.primaries]
 
 

@@ -347,8 +347,8 @@ class RespProtocol(StoreSocket):
             _fail(call, TimedOut("the store did not reply in time", outcome="unknown", reason="store"))
         if self.is_unresponsive and now - max(self._last_reply_ns, self.calls[0].started_ns) > self._silence_max_ns:
             self.abort()
-        elif self._idle.is_idle and not self.calls:
-            self._timeout_handle = None  # until the next call
+        elif not self.calls and (self._idle.is_idle or self._idle.is_only_client):
+            self._timeout_handle = None  # until the next call; no wait for another process needs the clock
         else:
             self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
 

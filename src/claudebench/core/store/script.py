@@ -217,13 +217,18 @@ class LuaScript:
 
     is_confirmed = True
     is_frequent = False
+    is_routine = False
 
-    def __init__(self, package: str, name: str, *, is_confirmed: bool = True, is_frequent: bool = False) -> None:
+    def __init__(
+        self, package: str, name: str, *, is_confirmed: bool = True, is_frequent: bool = False, is_routine: bool = False
+    ) -> None:
         """Load `scripts/<name>.lua` of `package`.
 
         With `is_confirmed=False`, its changes never wait for replicas. Use that for writes on every agent tool call.
         With `is_frequent`, it is also loaded as a Redis function. Use that only for scripts that write and include many
         parts, because the store counts each call of a function as a write, and keeps its code with the data.
+        With `is_routine`, its changes leave the server idle (`idle.py`). They must give no work to a background loop
+        other than the projector and the sweep.
 
         Raises:
             ScriptError: the file is invalid.
@@ -231,6 +236,7 @@ class LuaScript:
         text = (_scripts_folder(package) / f"{name}.lua").read_text(encoding="utf-8")
         self.is_confirmed = is_confirmed
         self.is_frequent = is_frequent
+        self.is_routine = is_routine
         own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
         self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 

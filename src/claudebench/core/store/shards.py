@@ -54,6 +54,7 @@ class Shard(Connection):
         self.idle = router.idle
         self.has_checks = True
         self.on_change = lambda name: router.on_change(name)  # noqa: PLW0108 - it is set later
+        self.on_routine_change = self.on_change  # only an embedded store treats them differently
         self.is_cluster = True
         self._has_connected = True  # so it retries after any error
 

@@ -67,7 +67,6 @@ class Workspaces:
             return  # a change was announced recently
         self._active_until_s[name] = now_s + ACTIVE_S
         self._known[name] = now_s + ACTIVE_S
-        self.connection.idle.wake(ACTIVE_S / 2)  # for that long, further changes return above and wake nothing
         self._unsaved.add(name)
         with suppress(ClaudeBenchError):
             self.connection.run(ADD, NO_WORKSPACE, name).add_done_callback(partial(self._on_saved, name))

@@ -88,6 +88,8 @@ class AuditService:
         """
         if self._projector and request.after:
             await self._projector.wait_for(workspace, request.after, request.timeout_ms)
+        elif self._projector:
+            await self._projector.flush(workspace)
         return self.writer
 
 

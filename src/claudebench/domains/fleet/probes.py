@@ -17,6 +17,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from claudebench.core.cluster.ping import PingConnection
+from claudebench.core.store.idle import align_pause
 from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.fleet.gossip import NO_PARTITION, SUBJECTS_MAX, GossipStore, Partition, SubjectView
@@ -75,7 +76,7 @@ class ServerProbes:
                     # `sides` is empty unless a network partition is detected.
                     if (self.others or self.partition.sides) and monotonic() >= self._report_at_s:
                         await self._report()
-                    await asyncio.sleep(PROBE_EVERY_S if self.others else REPORT_EVERY_S)
+                    await asyncio.sleep(PROBE_EVERY_S if self.others else align_pause(REPORT_EVERY_S))
         finally:
             for server in self.others.values():
                 server.connection.close()

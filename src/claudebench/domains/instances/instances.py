@@ -32,7 +32,7 @@ REGISTER = LuaScript(__package__, "register")
 UNREGISTER = LuaScript(__package__, "unregister")
 HEARTBEAT = LuaScript(__package__, "heartbeat")
 SET_PAUSE = LuaScript(__package__, "set_pause")
-SWEEP = LuaScript(__package__, "sweep")
+SWEEP = LuaScript(__package__, "sweep", is_routine=True)
 LIST = LuaScript(__package__, "list")
 SCRIPTS = (REGISTER, UNREGISTER, HEARTBEAT, SET_PAUSE, SWEEP, LIST)
 LINEARIZABLE = Consistency.LINEARIZABLE
@@ -98,6 +98,7 @@ class SweepResult:
     waiting_batch: str  # the id of a batch without a processor, or ''
     is_scheduled: bool  # servers must reserve tasks for workers, or return reserved tasks to their queues
     has_loss: bool  # the store has lost changes, and the operator has not accepted that
+    is_postponed: bool  # nothing in it is due for minutes
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,10 +146,17 @@ class InstanceStore:
 
     async def sweep(self, origin: Origin, *, may_postpone: bool = False) -> SweepResult:
         """Expire a workspace's dead instances, leases and votes, and return what further maintenance it needs."""
-        remaining, has_too_many_keys, batch, is_scheduled, has_loss = await self.connection.run(
+        remaining, has_too_many_keys, batch, is_scheduled, has_loss, is_postponed = await self.connection.run(
             SWEEP, origin.workspace, *origin.script_arguments, int(may_postpone)
         )
-        return SweepResult(not remaining, bool(has_too_many_keys), batch.decode(), bool(is_scheduled), bool(has_loss))
+        return SweepResult(
+            not remaining,
+            bool(has_too_many_keys),
+            batch.decode(),
+            bool(is_scheduled),
+            bool(has_loss),
+            bool(is_postponed),
+        )
 
     async def list(self, workspace: str, given_ms: str, limit: int) -> list[model.Instance]:
         """Return up to `limit` instances, those that went offline in the last 24 hours at the end."""

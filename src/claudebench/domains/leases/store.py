@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
     from claudebench.domains.leases.model import ReportTurn
 
-TAKE = LuaScript(__package__, "take", is_confirmed=False)
+TAKE = LuaScript(__package__, "take", is_confirmed=False, is_routine=True)
 LIST = LuaScript(__package__, "list")
-CHANGED = LuaScript(__package__, "changed", is_confirmed=False)
+CHANGED = LuaScript(__package__, "changed", is_confirmed=False, is_routine=True)
 BELOW = LuaScript(__package__, "below")
 RELEASE = LuaScript(__package__, "release", is_confirmed=False)
 LEAVE = LuaScript(__package__, "leave", is_confirmed=False)

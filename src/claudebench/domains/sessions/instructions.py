@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
-TAKE = LuaScript(__package__, "take_instructions", is_confirmed=False)
+TAKE = LuaScript(__package__, "take_instructions", is_confirmed=False, is_routine=True)
 PAST = LuaScript(__package__, "past_instructions")
 TRACK = LuaScript(__package__, "track_instructions")
 SCRIPTS = (TAKE, PAST, TRACK)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
-WAKE = LuaScript(__package__, "wake", is_confirmed=False)
+WAKE = LuaScript(__package__, "wake", is_confirmed=False, is_routine=True)
 CHECK_EVERY_S = 1.0
 RELEASES = compile_filter(frozenset({"path.released"}))
 
@@ -83,11 +83,12 @@ async def idle(request: Idle, context: Context, store: WakeStore, halts: Halts, 
     async def read() -> WakeState:
         """Read the wake state. An idle server repeats the last result until its idle pause has passed."""
         nonlocal latest, next_read_s
-        if monotonic() >= next_read_s or not store.connection.idle.is_idle:
+        server = store.connection.idle
+        if monotonic() >= next_read_s or not server.is_idle or server.has_routine_writes:
             halt = halts.find(context.workspace, context.identity.member)
             is_halted = bool(halt or (await halts.check_budgets(context.call)).reached)
             latest = await store.check(origin, request.prompt_id, is_halted=is_halted)
-            next_read_s = monotonic() + store.connection.idle.pause_s
+            next_read_s = monotonic() + server.pause_s
         return latest
 
     # Wait until the state differs from the one that the caller already knows. Check it whenever a file lease is

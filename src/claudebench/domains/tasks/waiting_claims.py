@@ -29,6 +29,7 @@ from weakref import WeakValueDictionary
 
 from claudebench.agent_choice import split_agent
 from claudebench.core.rpc.context import Change
+from claudebench.core.store.idle import align_pause
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.domains.tasks.model import TaskClaimResult, script_fence, task_number
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, Unavailable
@@ -241,7 +242,7 @@ class WaitingClaims:
     async def run(self) -> None:
         """Once a second, keep the waiting instances alive and wake claims for tasks whose message was lost."""
         while True:
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(align_pause(CHECK_EVERY_S))
             for queue in list(self._queues.values()):
                 with suppress(ClaudeBenchError):
                     await self._check(queue)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.connection import Connection
 
-CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False)
+CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False, is_routine=True)
 UNDONE = LuaScript(__package__, "undone")
 TASK_OF_CALL = LuaScript(__package__, "task_of_call")
 SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)

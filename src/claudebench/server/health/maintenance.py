@@ -68,7 +68,14 @@ class Maintenance:
 
     async def watch_store(self) -> None:
         """Measure the store until cancelled. This poll wakes an idle server after the writes of others."""
-        await every(EVERY_S, self.metrics.poll_store, partial(self.connection.idle.sleep, idle_s=IDLE_EVERY_S))
+        await every(EVERY_S, self._poll_store, partial(self.connection.idle.sleep, idle_s=IDLE_EVERY_S))
+
+    async def _poll_store(self) -> None:
+        idle = self.connection.idle
+        # A routine change ends the postponement of sweeps, and may bring back an instance that has a near deadline.
+        must_sweep = idle.is_idle and idle.has_routine_writes and not self.newer_schema_version
+        workspaces = self.workspaces.active() if must_sweep else ()
+        await asyncio.gather(self.metrics.poll_store(), *map(self._sweep, workspaces))
 
     async def _check_schema_version(self) -> None:
         """Detect whether a newer server has upgraded the store. If so, this server refuses commands from now on."""
@@ -91,6 +98,8 @@ class Maintenance:
                 self.workspaces.mark_idle(workspace)
             else:
                 self.workspaces.mark_in_use(workspace)
+            if not result.is_postponed:
+                self.connection.idle.wake()
             if result.waiting_batch:
                 self.batches.join(workspace, result.waiting_batch)
             self.schedulers.update(workspace, is_needed=result.is_scheduled)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -34,6 +36,30 @@ def test_any_sign_of_a_change_ends_the_idle_state(clock: SimpleNamespace, field:
     assert not poll(state, clock, 0)
     assert poll(state, clock, IDLE_AFTER_S)
     assert not poll(state, clock, 1, {**INFO, field: "8"})
+
+
+@pytest.mark.parametrize("doubt", ["", "connected_clients", "total_connections_received", "other change", "late"])
+def test_writes_are_routine_only_if_nothing_else_can_have_caused_them(clock: SimpleNamespace, doubt: str) -> None:
+    """Tool calls hide neither another client, even one that has left, nor another change, nor a later write."""
+    state = IdleState()
+    state.own_clients = 3
+    info = {**INFO, "connected_clients": "3", "total_connections_received": "3"}
+    poll(state, clock, 0, info)
+    state.has_routine_changes = True
+    assert poll(state, clock, IDLE_AFTER_S, info)
+
+    state.has_other_changes = doubt == "other change"
+    is_idle = poll(state, clock, 60 if doubt == "late" else 1, {**info, WRITE_COUNT: "8", doubt: "4"})
+
+    assert is_idle == (not doubt)
+
+
+def test_loops_that_began_at_different_times_wake_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A pause ends at the next multiple of its length. A timer that fires early does not run its loop twice."""
+    for now_s, end_s in ((7.0, 7.5), (7.3, 7.5), (7.499, 8.0)):
+        with monkeypatch.context() as patch:
+            patch.setattr(asyncio, "get_running_loop", partial(SimpleNamespace, time=partial(float, now_s)))
+            assert now_s + module.align_pause(0.5) == pytest.approx(end_s)
 
 
 def test_a_server_is_not_idle_before_its_loops_have_visited_all_workspaces(clock: SimpleNamespace) -> None:
