@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from msgspec.structs import replace
@@ -11,16 +11,19 @@ from tests.scripts.script_ledger import Ledger
 
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
+from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.resp import FUNCTION_VERSIONS_KEPT
 from claudebench.core.store.script import LuaChunk, ScriptError, StoreFunction
 from claudebench.domains.tasks.model import TaskCreateRequest
 from claudebench.domains.tasks.store import CREATE
 from claudebench.domains.tasks.stored_task import task_to_create
-from claudebench.errors import LimitReached
+from claudebench.errors import Internal, LimitReached
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
     from claudebench.core.store.script import LuaScript
 
 
@@ -135,15 +138,73 @@ async def test_a_repeated_call_gets_its_reply_while_the_memory_is_full(ledger: L
 
     async def is_function() -> bool:
         before = await count_calls(connection, "fcall")
-        await asyncio.gather(create("used"), create("used"))
+        await create("used")
+        await create("used")
         return await count_calls(connection, "fcall") - before >= 2
 
     await eventually(is_function)
     await connection.command("CONFIG", "SET", "maxmemory", 1)
     try:
-        assert await create("used") == "t-1"
+        assert list(await asyncio.gather(create("used"), create("used"))) == ["t-1", "t-1"]
         with pytest.raises(LimitReached, match="memory"):
             await create("new")
     finally:
         await connection.command("CONFIG", "SET", "maxmemory", 0)
     assert await create("new") == "t-2"
+
+
+async def run_mixed_calls(ledger: Ledger, *, together: bool) -> list[object]:
+    """Create, claim and complete tasks, with repeated and refused calls. Return all results, errors and events."""
+    outcomes: list[object] = []
+
+    async def run(calls: list[Coroutine[Any, Any, Any]]) -> None:
+        for group in [calls] if together else [[call] for call in calls]:
+            replies = await asyncio.gather(*group, return_exceptions=True)
+            outcomes.extend(repr(reply) if isinstance(reply, Exception) else reply.result for reply in replies)
+        await ledger.check()
+
+    def create(key: str, **fields: Any) -> Coroutine[Any, Any, Any]:
+        origin = replace(ledger.origin(), idempotency=(key, b"same"))
+        return ledger.tasks.create(origin, task_to_create(TaskCreateRequest(text=key, **fields)))
+
+    def complete(n: int, worker: str, epoch: int = 1) -> Coroutine[Any, Any, Any]:
+        return ledger.tasks.complete(ledger.origin(worker), n, (worker, str(epoch)), b"%d" % n)
+
+    await ledger.begin()
+    for worker in "ab":
+        await ledger.register(worker, roles=["x", "y"], capacity=3)
+    creations = [create(f"k{n}", requires=["xy"[n % 2]], priority=n) for n in range(1, 7)]
+    creations += [create("k1"), create("orphan", depends_on=["t-99"]), create("dependent", depends_on=["t-6", "t-1"])]
+    await run([*creations, create("over the limit")])
+    await run([ledger.tasks.claim(ledger.origin(worker), 5, None) for worker in "aba"])
+    ledger.now_ms += 4_000
+    await run([complete(6, "a"), complete(6, "a"), complete(5, "a", epoch=9), complete(4, "a"), complete(1, "b")])
+    start = prefix(ledger.workspace)
+    outcomes.append(await ledger.connection.command("ZRANGE", start + KEYS["alive"].tail, 0, -1, "WITHSCORES"))
+    outcomes.append(await ledger.connection.command("ZRANGE", start + KEYS["idemage"].tail, 0, -1))
+    events = await ledger.connection.command("XRANGE", start + KEYS["ev"].tail, "-", "+")
+    return [*outcomes, *(fields for _, fields in events)]
+
+
+async def test_a_group_of_calls_does_what_they_do_alone(ledger: Ledger) -> None:
+    """Calls that share one FCALL have the results, errors, events and heartbeats of separate calls."""
+    connection = ledger.connection
+    expected = await run_mixed_calls(Ledger(connection, ledger.workspace, queue_max=7), together=False)
+    before = await count_calls(connection, "fcall")
+
+    outcomes = await run_mixed_calls(Ledger(connection, f"{ledger.workspace}-2", queue_max=7), together=True)
+
+    assert outcomes == expected
+    assert await count_calls(connection, "fcall") - before == 3
+
+
+async def test_a_crash_in_a_group_affects_only_its_call(ledger: Ledger) -> None:
+    """The calls around one whose Lua raises an error succeed, and their deferred writes are made."""
+    await create_until_fcall(ledger)
+    *settings, task = ledger.tasks.creation_arguments(task_to_create(TaskCreateRequest(text="a task")))
+    calls = [ledger.connection.change(CREATE, ledger.origin(), *settings, each) for each in (task, b"", task, b"")]
+
+    replies = await asyncio.gather(*calls, return_exceptions=True)
+
+    assert [type(reply) for reply in replies] == [list, Internal, list, Internal]
+    await ledger.check()

@@ -1,6 +1,6 @@
 -- claiming: finds the next task for an instance, and starts it.
 -- uses  task queue ownership refuse
--- KEYS  ready denied reserved sigs
+-- KEYS  ready denied reserved sigs held
 
 local DENIED_CHECKED_MAX = 10
 
@@ -86,6 +86,38 @@ local function pick(i, limits)
   local free, free_rank = best(i, limits)
   if reserved_n and (not free or tonumber(reserved_rank) < free_rank) then return load_task(reserved_n) end
   return free and load_task(free) or first_ignored(i, limits)
+end
+
+local MERGED_QUEUES_MAX = 8
+
+-- Returns the numbers of up to `count` tasks from the queues, as repeated calls of `pick` would, and how many tasks
+-- instance i has room for. Returns nil if only `pick` can choose: i has reservations, denied tasks or many queues.
+local function pick_many(i, limits, count)
+  local sigs = {}
+  local exceptions = {k_reserved(i)}
+  for _, sig in ipairs(redis.call('HKEYS', k_sigs)) do
+    if covers(limits, sig) then
+      if #sigs == MERGED_QUEUES_MAX then return nil end
+      sigs[#sigs + 1] = sig
+      exceptions[#exceptions + 1] = k_denied(sig, i)
+    end
+  end
+  if redis.call('EXISTS', unpack(exceptions)) > 0 then return nil end
+  local room = math.min(count, limits.capacity - redis.call('ZCARD', k_held(i)))
+  if room <= 0 then return {}, 0 end
+  if #sigs == 1 then return redis.call('ZRANGE', k_ready(sigs[1]), 0, room - 1), room end
+
+  local numbers = {}
+  local ranks = {}
+  for _, sig in ipairs(sigs) do
+    local first = redis.call('ZRANGE', k_ready(sig), 0, room - 1, 'WITHSCORES')
+    for at = 1, #first, 2 do
+      numbers[#numbers + 1] = first[at]
+      ranks[first[at]] = tonumber(first[at + 1])
+    end
+  end
+  table.sort(numbers, function(a, b) return ranks[a] < ranks[b] end)
+  return {unpack(numbers, 1, math.min(#numbers, room))}, room
 end
 
 -- Returns the most urgent task that is reserved for instance i, or nil.

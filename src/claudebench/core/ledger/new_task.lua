@@ -5,10 +5,12 @@
 -- `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py).
 local AHEAD_MAX_MS = 31622400000 -- 366 days
 
+local function count_pending() return redis.call('ZCARD', k_ls('pending', 'created')) end
+
 -- Returns an error if one of the tasks cannot be created, else nil. Sets each task's `open` to its open dependencies. A
--- script must call this before it writes anything.
-local function refuse_tasks(tasks, queue_max)
-  if redis.call('ZCARD', k_ls('pending', 'created')) + #tasks > tonumber(queue_max) then
+-- script must call this before it writes anything. `pending` is the number of pending tasks, if the caller has it.
+local function refuse_tasks(tasks, queue_max, pending)
+  if (pending or count_pending()) + #tasks > tonumber(queue_max) then
     return refuse(LIMIT, 'the queue is full; complete or delete pending tasks first',
       'reason', 'queue', 'limit', tonumber(queue_max))
   end
@@ -41,7 +43,7 @@ end
 local function new_task(new, aging_setting)
   if not read_settings()[1] then
     redis.call('HSET', k_meta, 'aging', aging_setting)
-    settings[1] = aging_setting
+    shared.settings[1] = aging_setting
   end
   local t = {n = redis.call('HINCRBY', k_meta, 'seq', 1), was = false, status = 'pending', priority = new.priority,
     owner = '', epoch = 0, attempts = 0, max_attempts = new.max_attempts, sig = new.sig, lease_ms = 0,

@@ -1,5 +1,5 @@
 -- presence: treats every command with an instance id as a heartbeat of this instance.
--- when  actor ~= ''
+-- when  actor ~= '' and actor ~= shared.present_actor
 -- needs  clock event
 -- KEYS  alive offline inst
 --
@@ -7,7 +7,10 @@
 local record = redis.call('HMGET', k_inst(actor), 'deadAfterMs', 'offline')
 local dead_after_ms = record[1]
 local offline_since = record[2]
-if dead_after_ms then redis.call('ZADD', k_alive, now_ms + dead_after_ms, actor) end
+if dead_after_ms then
+  redis.call('ZADD', k_alive, now_ms + dead_after_ms, actor)
+  shared.present_actor = actor
+end
 if offline_since then
   redis.call('HDEL', k_inst(actor), 'offline')
   redis.call('ZREM', k_offline, actor)

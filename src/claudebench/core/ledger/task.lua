@@ -1,5 +1,5 @@
 -- task: a task as it is stored: its row, its order, its indexes and its comments.
--- uses  clock refuse event persons
+-- uses  clock refuse event persons deferred
 -- KEYS  meta task ls kinds memberkinds labelled children comments
 
 -- Returns the member to whom the tasks with this signature belong, or '' for the server's owner.
@@ -16,6 +16,7 @@ local function refuse_task(t) return refuse_other(member_in(t.sig), 't-' .. t.n)
 
 -- Returns a task's mutable fields and its member for an event's payload, as JSON without the braces.
 local function task_members(t)
+  local member = member_in(t.sig)
   return string.format('"id":"t-%d","status":"%s","priority":%d,"assignedTo":"%s","epoch":%d,"attempts":%d,' ..
     '"maxAttempts":%d,"leaseUntilMs":%d,"createdMs":%d,"updatedMs":%d,"completedMs":%d,"deadLetter":%s', t.n, t.status,
     t.priority, t.owner, t.epoch, t.attempts, t.max_attempts, t.lease_ms, t.created_ms, t.updated_ms,
@@ -23,17 +24,16 @@ local function task_members(t)
     .. (t.waiting > 0 and string.format(',"waitsFor":%d,"blocked":%d', t.waiting, t.blocked) or '')
     .. (t.lost + t.releases > 0 and string.format(',"lost":%d,"releases":%d', t.lost, t.releases) or '')
     .. (t.options.run_at_ms and string.format(',"runAtMs":%d', t.options.run_at_ms) or '')
-    .. (member_in(t.sig) ~= '' and ',"member":"' .. member_in(t.sig) .. '"' or '')
+    .. (member ~= '' and ',"member":"' .. member .. '"' or '')
 end
 
 -- Returns a task's score in lists, which orders by descending priority and then by number. The factor is 2^46.
 local function priority_rank(t) return (100 - t.priority) * 70368744177664 + t.n end
-local settings
 
--- Returns the workspace's {aging, floor}, which are read once in a script call.
+-- Returns the workspace's {aging, floor}, which are read once for a group of calls.
 local function read_settings()
-  settings = settings or redis.call('HMGET', k_meta, 'aging', 'floor')
-  return settings
+  shared.settings = shared.settings or redis.call('HMGET', k_meta, 'aging', 'floor')
+  return shared.settings
 end
 
 -- Returns a task's score in its queue; the lowest is claimed first. A waiting task gains `aging` points of priority a
@@ -95,15 +95,15 @@ end
 
 -- Adds a task to the three sorted lists of its status.
 local function list_task(t)
-  redis.call('ZADD', k_ls(t.status, 'created'), t.n, t.n)
-  redis.call('ZADD', k_ls(t.status, 'priority'), priority_rank(t), t.n)
-  redis.call('ZADD', k_ls(t.status, 'updated'), t.updated_ms, t.n)
+  zadd(k_ls(t.status, 'created'), t.n, t.n)
+  zadd(k_ls(t.status, 'priority'), priority_rank(t), t.n)
+  zadd(k_ls(t.status, 'updated'), t.updated_ms, t.n)
 end
 
 local function unlist(t, status)
-  redis.call('ZREM', k_ls(status, 'created'), t.n)
-  redis.call('ZREM', k_ls(status, 'priority'), t.n)
-  redis.call('ZREM', k_ls(status, 'updated'), t.n)
+  zrem(k_ls(status, 'created'), t.n)
+  zrem(k_ls(status, 'priority'), t.n)
+  zrem(k_ls(status, 'updated'), t.n)
 end
 
 -- Saves a task and updates its lists. `...` are further hash fields and their values. Returns the packed row.
@@ -114,7 +114,7 @@ local function store_task(t, ...)
     t.lost, t.releases, t.queued_ms, next(t.options) and t.options or nil})
   redis.call('HSET', k_task(t.n), 'row', row, ...)
   if t.was == t.status then
-    redis.call('ZADD', k_ls(t.status, 'updated'), now_ms, t.n)
+    zadd(k_ls(t.status, 'updated'), now_ms, t.n)
     return row
   end
   if t.was then unlist(t, t.was) end
@@ -157,7 +157,8 @@ end
 -- Returns an error if a new task with this signature would exceed the limit of different signatures, else nil.
 local function refuse_kind(sig)
   local kinds, kinds_max = kinds_of(sig)
-  if sig ~= '' and redis.call('HLEN', kinds) >= kinds_max and redis.call('HEXISTS', kinds, sig) == 0 then
+  if sig == '' or was_counted(kinds, sig) then return nil end
+  if redis.call('HLEN', kinds) >= kinds_max and redis.call('HEXISTS', kinds, sig) == 0 then
     return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles',
       'reason', 'requires', 'limit', kinds_max)
   end
@@ -166,13 +167,13 @@ end
 local function count_kind(t)
   if t.sig == '' then return end
   t.options.is_counted = true
-  redis.call('HINCRBY', kinds_of(t.sig), t.sig, 1)
+  add_count(kinds_of(t.sig), t.sig, 1)
 end
 
 local function discount_kind(t)
   if not t.options.is_counted then return end
   t.options.is_counted = nil
-  if redis.call('HINCRBY', kinds_of(t.sig), t.sig, -1) == 0 then redis.call('HDEL', kinds_of(t.sig), t.sig) end
+  add_count(kinds_of(t.sig), t.sig, -1)
 end
 
 -- Adds a task to the indexes by label and by parent.

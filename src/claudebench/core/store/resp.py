@@ -8,6 +8,7 @@ import re
 import secrets
 from collections import deque
 from contextlib import suppress
+from itertools import chain
 from time import monotonic, perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -41,7 +42,8 @@ RETRY_AFTER_MS: Final = 250
 RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_MAX_S: Final = 0.5  # so that a restarted store is used again within half a second
 CHECK_TIMEOUTS_EVERY_S: Final = 0.05
-FLUSH_COMMANDS: Final = 8  # so that the store works on them while the server prepares the next ones
+GROUP_CALLS_MAX: Final = 32  # they read the clock once, and take about a millisecond
+FLUSH_COMMANDS: Final = 16  # so that the store works on them while the server prepares the next ones
 SILENCE_S: Final = 0.5  # a reply that takes longer is overdue
 TURN_MAX_S: Final = 0.1  # the most that `RunningClock` advances between two ticks
 FUNCTION_VERSIONS_KEPT: Final = 4
@@ -108,6 +110,29 @@ class PendingCall(msgspec.Struct, eq=False):
     span: Span | NoSpan = NO_SPAN
     running_s: float = 0.0  # when it was sent, by the `RunningClock`
     refusal: hiredis.ReplyError | None = None  # a full store's error, returned if `_resend` finds no stored reply
+    group_size: int = 1  # of the group that begins with this call, see `StoreFunction`
+
+
+class CallGroup(msgspec.Struct):
+    """Consecutive unsent calls of one Redis function. `start` is the first one's position in the write buffer."""
+
+    function: str
+    start: int
+    calls: list[PendingCall]
+
+    def accepts(self, function: str, position: int, arguments: CommandArguments) -> bool:
+        """Return whether a call follows the group directly, and has its workspace, injected time and arity."""
+        size = len(self.calls)
+        if function != self.function or position != self.start + size or size == GROUP_CALLS_MAX:
+            return False
+        first = self.calls[0].eval_arguments
+        return arguments[:3] == first[:3] and len(arguments) == len(first)
+
+    def pack(self) -> bytes:
+        """Return the one command that runs all calls."""
+        keys = [call.eval_arguments[1] for call in self.calls]
+        arguments = chain.from_iterable([call.eval_arguments[2:] for call in self.calls])
+        return _pack(("FCALL", self.function, len(keys), *keys, *arguments))
 
 
 class StoreSocket(asyncio.Protocol):
@@ -165,6 +190,7 @@ class RespProtocol(StoreSocket):
         self._silent_since_ns = 0  # set while the first replies after a silence are read
         self._silent_until_ns = perf_counter_ns()  # the end of the last silence; being disconnected counts as one
         self._buffer: list[bytes] = []
+        self._groups: list[CallGroup] = []  # of the calls in the buffer
         self._sent_scripts: set[str] = set()  # their hashes
         self._functions: dict[ScriptText, str] = {}  # the names of those that are loaded
         self._loads: dict[ScriptText, asyncio.Task[None]] = {}  # also failed ones, which are not tried again
@@ -240,6 +266,12 @@ class RespProtocol(StoreSocket):
         call = PendingCall(
             self.loop.create_future(), perf_counter_ns(), script, eval_arguments, span, self._running_clock.at_tick_s
         )
+        if script and command[0] == "FCALL":
+            function = str(command[1])
+            if self._groups and self._groups[-1].accepts(function, len(self._buffer), eval_arguments):
+                self._groups[-1].calls.append(call)
+            else:
+                self._groups.append(CallGroup(function, len(self._buffer), [call]))
         self.calls.append(call)
         self._buffer.append(packed)
         # Each write wakes the store, so the queue grows while the store has more commands than it.
@@ -274,7 +306,11 @@ class RespProtocol(StoreSocket):
             self._silent_until_ns = now
         try:
             while (reply := self._reader.gets()) is not False:  # False: no complete reply yet
-                self._settle(self.calls.popleft(), reply, now)
+                group_size = self.calls[0].group_size
+                if group_size == 1:
+                    self._settle(self.calls.popleft(), reply, now)
+                else:
+                    self._settle_group(group_size, reply, now)
             self.on_replies()
         except (hiredis.ProtocolError, IndexError) as error:
             log.error("the store sent an invalid reply: %s", error)  # noqa: TRY400 - a traceback would not help
@@ -286,9 +322,22 @@ class RespProtocol(StoreSocket):
 
     def _write(self) -> None:
         if self._buffer and self._writable and self._transport and not self._transport.is_closing():
+            while self._groups:
+                group = self._groups.pop()  # the last first, so that the others keep their positions
+                size = len(group.calls)
+                if size > 1:
+                    group.calls[0].group_size = size
+                    self._buffer[group.start : group.start + size] = [group.pack()]
             data = b"".join(self._buffer)
             self._buffer.clear()
             self._transport.write(data)
+
+    def _settle_group(self, size: int, reply: Any, now: int) -> None:
+        """Complete the oldest calls, which were sent as a group. An error of the whole command is that of each call."""
+        self.calls[0].group_size = 1  # `_resend` sends calls alone
+        replies = reply if type(reply) is list else [reply] * size
+        for position in range(size):
+            self._settle(self.calls.popleft(), replies[position], now)
 
     def _settle(self, call: PendingCall, reply: Any, now: int) -> None:
         """Complete a call with its reply or error, unless it must be sent again. `now` is from `perf_counter_ns`."""
@@ -368,6 +417,7 @@ class RespProtocol(StoreSocket):
             call.span.end(Unavailable.code)
             _fail(call, Unavailable(message, outcome=outcome, retryAfterMs=RETRY_AFTER_MS, reason="store"))
         self.calls.clear()
+        self._groups.clear()
         self._buffer.clear()
         super()._close()
 

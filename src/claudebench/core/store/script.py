@@ -12,7 +12,7 @@ Scripts that change data have a second text, `keyed`, for calls with an idempote
 
 Defining a Lua function costs about 0.5 us per call, so unused functions are left out. A part with `when` runs only if
 that condition holds: the parts that it `uses` are included in its block, those that it `needs` before it. A frequent
-script is also a `StoreFunction`, whose functions are defined only once.
+script is also a `StoreFunction`, whose functions are defined only once, and which can run a group of calls.
 """
 
 from __future__ import annotations
@@ -41,6 +41,23 @@ _CONSTANTS = re.compile(r"local [\w, ]+ = (?:(?:-?\d+|'[^']*')(?:, )?)+(?: --.*)
 _KEY = re.compile(r"k_(?<!\wk_)(\w+)(?:\(([^()]*)\))?")  # begins with text, which is searched 20 times faster than \b
 _VARIABLE = re.compile(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|--.*|\.\.\.?|[.:]\w+|(\w+)""")  # not in texts or fields
 _FORBIDDEN = re.compile(r"redis\.p?call\(\s*['\"]((?i:KEYS|\w*SCAN|EVAL\w*|FLUSH\w*))")
+_RUN_GROUP = """\
+local function run_group(keys, arguments)
+  if not keys[1] then return 1 end
+  KEYS = keys
+  shared = {calls = #keys, is_function = true}
+  local arity = #arguments / #keys
+  local replies = {}
+  for call = 1, #keys do
+    ARGV = #keys == 1 and arguments or {unpack(arguments, (call - 1) * arity + 1, call * arity)}
+    local is_done, reply = pcall(run_script)
+    if not is_done then reply = {err = type(reply) == 'table' and reply.err or tostring(reply)} end
+    replies[call] = reply or false
+  end
+  if shared.at_end then shared.at_end() end
+  if #keys == 1 then return replies[1] end
+  return replies
+end"""
 
 
 class ScriptError(Exception):
@@ -130,6 +147,10 @@ class StoreFunction:
     The parts define their Lua functions when the library is loaded, so the variables that these use belong to the
     library. Each call assigns all of them before it can read one, and so sees nothing of an earlier call.
     Without a key, the function only returns 1.
+
+    With the same key n times, it runs a group of n calls, whose arguments follow each other, and returns a list of
+    their replies. An error affects only its own call. The table `shared` is all that the calls have in common: parts
+    keep there what they do once for a group, such as reading the clock. Under EVAL, a call is a group of its own.
     """
 
     def __init__(self, title: str, chunks: list[LuaChunk], flags: list[str]) -> None:
@@ -141,7 +162,7 @@ class StoreFunction:
         names = [name for chunk in chunks for name in chunk.names]
         if len(names) > len(set(names)):
             raise ScriptError(f"{title} and its parts define {max(names, key=names.count)} twice; rename one")
-        at_load = ["local KEYS, ARGV"]
+        at_load = ["local KEYS, ARGV, shared"]
         constants = list[str]()
         per_call = list[str]()
         for chunk in chunks:
@@ -162,12 +183,12 @@ class StoreFunction:
                     constants.append(assignment)
                 else:
                     per_call.append(assignment)
-        begin = ["if not keys[1] then return 1 end", "KEYS, ARGV = keys, arguments", "set_constants()"]
         self._code = "\n".join(
             [
                 *at_load,
                 *("local function set_constants()", *constants, "end"),
-                *("local function run_script(keys, arguments)", *begin, *per_call, "end"),
+                *("local function run_script()", "set_constants()", *per_call, "end"),
+                _RUN_GROUP,
                 f"local flags = {{{', '.join(map(repr, flags))}}}",
             ]
         )
@@ -176,7 +197,7 @@ class StoreFunction:
 
     def load_command(self) -> tuple[str, ...]:
         """Return the command that loads the library. The description of its function is the time in nanoseconds."""
-        fields = f"function_name = '{self.name}', callback = run_script, flags = flags, description = '{time_ns()}'"
+        fields = f"function_name = '{self.name}', callback = run_group, flags = flags, description = '{time_ns()}'"
         return (
             "FUNCTION",
             "LOAD",
@@ -227,6 +248,7 @@ class LuaScript:
         With `is_confirmed=False`, its changes never wait for replicas. Use that for writes on every agent tool call.
         With `is_frequent`, it is also loaded as a Redis function. Use that only for scripts that write and include many
         parts, because the store counts each call of a function as a write, and keeps its code with the data.
+        Its consecutive calls share one heartbeat of their actor, so it must not take that instance offline.
         With `is_routine`, its changes leave the server idle (`idle.py`). They must give no work to a background loop
         other than the projector and the sweep.
 
@@ -285,7 +307,8 @@ class LuaScript:
         chunks = _assemble(self._source, self._own_parts, keyed=is_keyed)
         flags = self._source.header_words("flags")
         shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
-        text = ScriptText(shebang + _join(chunks), self.latency, is_keyed=is_keyed, title=self.title)
+        code = f"{shebang}local shared = {{calls = 1}}\n{_join(chunks)}"
+        text = ScriptText(code, self.latency, is_keyed=is_keyed, title=self.title)
         if self.is_frequent:
             text.function = StoreFunction(f"{self.title}.keyed" if is_keyed else self.title, chunks, flags)
         return text

@@ -69,7 +69,7 @@ def test_names_become_locals(load: Load) -> None:
     """Arguments become local variables, keys are expanded, and nothing else is added."""
     text = load(GOOD).text
 
-    assert text.splitlines()[:2] == ["local K = KEYS[1]", "local n, field = ARGV[1], ARGV[2]"]
+    assert text.splitlines()[1:3] == ["local K = KEYS[1]", "local n, field = ARGV[1], ARGV[2]"]
     assert "k_" not in text
     assert KEYS["task"].lua(["n"]) in text
     assert KEYS["meta"].lua([]) in text

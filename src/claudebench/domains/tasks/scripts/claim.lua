@@ -2,7 +2,7 @@
 -- If a leader spreads the tasks, a worker gets those that are reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
--- uses  presence sweep claiming queue wait_reasons refuse
+-- uses  presence sweep claiming queue wait_reasons refuse deferred
 -- KEYS  task session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted awaited
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
@@ -10,6 +10,7 @@
 -- the reason. With the task numbers `awaited`, it claims only these and their dependencies, also beyond the capacity.
 local BYTES_MAX = 1048576
 local HELD_MAX = 1000
+end_deferral() -- in case the group's previous call failed
 local limits = capabilities(actor)
 if not limits then
   return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
@@ -33,14 +34,22 @@ local strategy = scheduler()
 -- The leader assigns tasks only to workers. Agent sessions always pull.
 local is_assigned = strategy ~= 'distributed' and redis.call('EXISTS', k_session(actor)) == 0
 if is_assigned then redis.call('HDEL', k_inst(actor), 'slow') end
-for count = 1, tonumber(claims_max) do
-  local find_task = pick
-  if awaited ~= '' then
-    find_task = first_awaited
-  elseif is_assigned and (count > 1 or strategy == 'centralized') then
-    find_task = first_reserved
-  end
-  local t = bytes < BYTES_MAX and find_task(actor, limits)
+
+local picked, room
+if awaited == '' and not is_assigned then picked, room = pick_many(actor, limits, tonumber(claims_max)) end
+-- The other ways to find a task read the queues again after each one, so they cannot defer.
+if picked then defer_writes(#picked) end
+
+local function find_task(count)
+  if picked and picked[count] then return load_task(picked[count]) end
+  if picked then return first_ignored(actor, limits) end
+  if awaited ~= '' then return first_awaited() end
+  if is_assigned and (count > 1 or strategy == 'centralized') then return first_reserved(actor) end
+  return pick(actor, limits)
+end
+
+for count = 1, room or tonumber(claims_max) do
+  local t = bytes < BYTES_MAX and find_task(count)
   if not t and is_assigned and redis.call('EXISTS', k_sigs, k_placed) > 0 then
     redis.pcall('PUBLISH', k_wake, 'idle ' .. actor)
   end
@@ -55,6 +64,7 @@ for count = 1, tonumber(claims_max) do
     bytes = bytes + #(value or '')
   end
 end
+end_deferral()
 -- An empty reply is not stored for the idempotency key, so a waiting claim can try again with the same key.
 reply.is_repeatable = reply[1] == ''
 return reply

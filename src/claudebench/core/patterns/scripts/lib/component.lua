@@ -73,5 +73,6 @@ local function enter_phase(desired, increment)
   redis.call('HSET', k_component(component), 'strategy', desired.strategy, 'epoch', desired.epoch,
     'phase', desired.phase, 'target', desired.target, 'former', desired.former, 'reason', desired.reason,
     'sinceMs', now_ms)
+  shared.event_strategy = nil -- `emit` must read it again
   return payload
 end

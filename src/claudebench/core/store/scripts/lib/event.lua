@@ -15,7 +15,8 @@ local function emit(type, subject, payload, ...)
   local position = redis.call('XADD', k_ev, '*', 'type', type, 'subject', subject,
     'actor', actor, 'at', now_ms, 'payload', payload, 'meta', meta, ...)
   if #payload > LARGE_BYTES then redis.call('HINCRBY', k_evmeta, 'largeBytes', #payload) end
-  if redis.call('HGET', k_component('events'), 'strategy') == 'distributed' then
+  shared.event_strategy = shared.event_strategy or redis.call('HGET', k_component('events'), 'strategy') or ''
+  if shared.event_strategy == 'distributed' then
     redis.pcall('PUBLISH', k_live, cmsgpack.pack({position, 'type', type, 'subject', subject, 'actor', actor,
       'at', string.format('%d', now_ms), 'payload', payload, 'meta', meta, ...}))
   end

@@ -1,5 +1,5 @@
 -- once: applies a change with an idempotency key once. Repeated calls get the stored reply.
--- uses  clock refuse expiry
+-- uses  clock refuse expiry deferred
 -- KEYS  idem idemage
 --
 -- Needs `once_key` and `fingerprint`. A key is stored for KEPT_MS, and each new key deletes up to two expired ones.
@@ -11,6 +11,21 @@ local REPLY_BYTES = 4096
 local KEPT_MIN_MS = 120000 -- 2 minutes
 
 local function has_too_many_keys() return redis.call('ZCOUNT', k_idemage, '(' .. now_ms, '+inf') >= KEYS_MAX end
+
+-- Deletes old keys for all calls of the group, and returns whether there is room for this call's key.
+local function make_room_for_keys()
+  end_deferral()
+  local count = redis.call('ZCARD', k_idemage)
+  local is_full = count >= KEYS_MAX
+  local delete_until_ms = now_ms + (is_full and KEPT_MS - KEPT_MIN_MS or 0)
+  local oldest = redis.call('ZRANGEBYSCORE', k_idemage, '-inf', delete_until_ms, 'LIMIT', 0, 2 * shared.calls)
+  if oldest[1] and (is_full or may_expire()) then
+    redis.call('HDEL', k_idem, unpack(oldest))
+    count = count - redis.call('ZREM', k_idemage, unpack(oldest))
+  end
+  shared.has_room_for_keys = count + shared.calls <= KEYS_MAX
+  return count < KEYS_MAX
+end
 
 -- Returns the stored reply for the idempotency key, or an error. For a new key, it makes room and returns nil.
 local function kept_reply()
@@ -25,16 +40,7 @@ local function kept_reply()
         or refuse(CONFLICT, 'the call was applied before; its reply was too large to be stored', 'outcome', 'done')
     end
   end
-  local is_full = redis.call('ZCARD', k_idemage) >= KEYS_MAX
-  local delete_until_ms = now_ms + (is_full and KEPT_MS - KEPT_MIN_MS or 0)
-  local oldest = redis.call('ZRANGEBYSCORE', k_idemage, '-inf', delete_until_ms, 'LIMIT', 0, 2)
-  if oldest[1] and (is_full or may_expire()) then
-    for _, key in ipairs(oldest) do
-      redis.call('HDEL', k_idem, key)
-      redis.call('ZREM', k_idemage, key)
-    end
-  end
-  if redis.call('ZCARD', k_idemage) >= KEYS_MAX then
+  if not shared.has_room_for_keys and not make_room_for_keys() then
     return refuse(LIMIT, 'the workspace has used too many idempotency keys in the last two minutes; retry later',
       'reason', 'keys', 'limit', KEYS_MAX, 'retryAfterMs', 1000)
   end
@@ -49,6 +55,6 @@ local function keep_reply(reply)
   local packed = cmsgpack.pack({fingerprint, reply, until_ms})
   if #packed > REPLY_BYTES then packed = cmsgpack.pack({fingerprint, false, until_ms}) end
   redis.call('HSET', k_idem, once_key, packed)
-  redis.call('ZADD', k_idemage, until_ms, once_key)
+  zadd(k_idemage, until_ms, once_key)
   return reply
 end
