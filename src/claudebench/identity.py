@@ -31,7 +31,7 @@ TASK_COMMANDS = frozenset({
 })  # fmt: skip
 """What the token of a task can run, for that task only. The worker ends the task, after it has checked the work."""
 TASK_TOOLS = frozenset({"session.next_task", "session.finish_task", "session.comment_task"})
-"""What it can run over MCP only."""
+"""What it can run over MCP only. A worker's agent without a task token has the same tools."""
 TASK_HOOKS = frozenset({
     "hook.session_start", "hook.user_prompt", "hook.pre_tool", "hook.permission_request", "hook.post_tool",
     "hook.todo_write", "hook.todo_change", "hook.file_changed", "hook.config_change", "hook.take_instructions",

@@ -38,6 +38,9 @@ CHAT = re.compile(
 MESSAGE_HEADING = re.compile(r"(?im)^(?:[#* ]*commit message[*]*|.{0,200}\bcommit message[*]*:[*]*) *\n")
 REPLY_HEADING = re.compile(r"(?m)^[#* ]*Reply[*]*:[*]*")
 FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
+PREAMBLE = re.compile(r".*[.!:]\n\n(---+\n+)?")
+"""A remark such as `All tests pass.`, with which a model often begins its last message."""
+MARKDOWN_EMPHASIS = re.compile(r"(?m)^#{2,6} +|(?<!\S)\*\*(\w[^*\n]*[\w:.])\*\*(?![\w/])")
 
 
 class CommitStyle(NamedTuple):
@@ -70,6 +73,18 @@ def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> s
     subject.
     """
     message = MESSAGE_HEADING.split(_sanitise(summary), maxsplit=1)[-1].strip()
+    if found := _read_message(message, style, is_log=is_log):
+        return found
+    preamble = PREAMBLE.match(message)
+    if is_log or not preamble:
+        return ""
+    # A report's heading or code sample can follow a remark too, so a subject needs more evidence here.
+    rest = message[preamble.end() :]
+    found = _read_message(rest, style, is_log=True)
+    return found if CONVENTIONAL_SUBJECT.match(found) or rest[:1].isalpha() else ""
+
+
+def _read_message(message: str, style: CommitStyle, *, is_log: bool) -> str:
     if fenced := FENCED_MESSAGE.match(message):
         message = fenced[1].strip()
     subject, _, body = message.partition("\n")
@@ -86,7 +101,8 @@ def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> s
 
 def default_message(task_text: str, summary: str) -> str:
     """Return a message for a summary without a subject. The task's first line becomes the subject."""
-    return f"{_subject_for(task_text)}\n\n{summary.strip()}".strip()
+    body = MARKDOWN_EMPHASIS.sub(r"\1", summary.strip())
+    return f"{_subject_for(task_text)}\n\n{body}".strip()
 
 
 def write_message(message: str, task_id: str, change_id: str, revision: int) -> str:

@@ -20,6 +20,8 @@ from claudebench.errors import Unauthorized
 from claudebench.identity import Identity
 from claudebench.server.app import COMMANDS
 from claudebench.server.router import GET_PATHS, STREAM_PATHS
+from claudebench.work import prompts
+from claudebench.work.instructions import announce_instructions
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -99,6 +101,20 @@ async def test_an_agent_can_do_its_task(team: Team, confined: HookedAgent) -> No
 
     report = await team.agents.call("agent.get_report", taskId="t-1", withinMs=60_000)
     assert (report["outcome"], report["instanceId"]) == ("question", "claude-2")
+
+
+async def test_an_unattended_agent_reads_little(team: Team, confined: HookedAgent, tmp_path: Path) -> None:
+    """With or without a sandbox, it has three tools, and our text in each model request is bounded."""
+    unconfined = HookedAgent(team.agents, tmp_path / "shop", {"claudebench-task": "t-1"})
+    rules = prompts.RULES + prompts.WITH_CHECK + prompts.SUMMARY + announce_instructions("12345678")
+    for agent, prompt in ((confined, rules + prompts.IN_SANDBOX), (unconfined, rules)):
+        tools = (await agent.mcp("tools/list"))["tools"]
+        shown = json.dumps([[tool["name"], tool["description"], tool["inputSchema"]] for tool in tools])
+
+        assert len(shown + prompt + await agent.hook("SessionStart")) <= 2_250
+        assert ("handOver" in shown) == (agent is unconfined)
+        assert "instructions" not in await agent.mcp("initialize")
+        assert "cannot run" in await agent.tool("list_tasks")
 
 
 async def test_an_agent_can_restore_its_worktree(team: Team, confined: HookedAgent) -> None:

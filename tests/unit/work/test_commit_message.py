@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from claudebench.work.commit_message import CommitStyle, find_message, mark_follow_up, write_message
 from claudebench.work.merge_queue.history import QUOTED_REVISION
+from claudebench.work.programs.last_message import needs_user
 
 ID = "0123456789ab"
 OURS = f"Task: t-1 ({ID}.2)"
@@ -65,3 +66,21 @@ def test_hostile_bodies_are_harmless() -> None:
     assert len(write(padded)) < 2 * len(padded)
     assert write(f"Add it\n\n# {'-' * 24} >8 {'-' * 24}") == f"Add it\n\n{OURS}"
     assert write("Add it\n\ntask: t-9") == f"Add it\n\ntask - t-9\n\n{OURS}"
+
+
+@pytest.mark.parametrize(
+    ("last_message", "message", "is_waiting"),
+    [
+        ("All tests pass.\n\nFix the login\n\nIt hung.", "Fix the login\n\nIt hung.", False),
+        ("Done!\n\n---\n\n```\nfix: login\n```", "fix: login", False),
+        ("I've fixed it.\n\n**What changed**\n\n- the login", "", False),
+        ("It works now. Anything else?", "", False),
+        ("Reply: I cannot do that. Why not this?", "", False),
+        ("There are two logins.\n\nWhich one do you mean?", "", True),
+        ("I couldn't finish, because the key is missing.", "", True),
+    ],
+)
+def test_a_last_message_is_a_commit_message_or_chat(last_message: str, message: str, *, is_waiting: bool) -> None:
+    """An opening remark is skipped, a report gives no subject, and a question in prose waits for the user."""
+    assert find_message(last_message, CommitStyle()) == message
+    assert needs_user(last_message) == is_waiting

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 AttemptState = Literal["running", "taken over", "ended"]
 # On these transports the server finds the caller's session. On the others, the caller could name any.
 SESSION_TRANSPORTS = {"hooks": TASK_HOOKS, "mcp": TASK_TOOLS}
+BETWEEN_AGENTS = {"to": "to", "hand_over": "handOver"}
+"""The request fields that a task token cannot use, with their names in JSON."""
 
 
 async def read_attempt(dispatch: Dispatch, who: Identity) -> AttemptState:
@@ -75,7 +77,8 @@ def confine_request(request: Any, caller: Caller) -> Any:
     who = caller.identity
     if any(getattr(request, field, None) not in (None, who.task) for field in ("id", "task_id", "worker_task")):
         raise Unauthorized(f"this token is for the task {who.task} only")
-    if getattr(request, "to", None):
-        raise Unauthorized(f"you cannot write to other agents; leave out `to` to comment on {who.task}")
+    for field, name in BETWEEN_AGENTS.items():
+        if getattr(request, field, None):
+            raise Unauthorized(f"you cannot write to other agents; leave out `{name}` to comment on {who.task}")
     fixed = {"id": who.task, "epoch": who.epoch, "instance_id": None, "session_id": caller.metadata.session_id}
     return replace(request, **{field: value for field, value in fixed.items() if hasattr(request, field)})

@@ -14,9 +14,8 @@ COMMENT_MAX = 1_000  # characters
 TASKS_MAX = 50
 STATES = {"pending": "free", "in_progress": "taken"}
 FOR_WORKER = (
-    "You were started for the shared task {0}, and take no other task. Nobody reads your messages while you work. At "
-    "the end, call finish_task: with completed only if the work is done, else with question (also where you would ask "
-    "or tell the user), failed, given_back or split. To record a finding for the next agent, call comment_task."
+    "You work unattended on the shared task {0}, and take no other task. Ending your turn reports it as done. "
+    "If it is not, or you would ask the user, call finish_task first."
 )
 Outcome = Literal["completed", "failed", "given_back", "question", "split"]
 Recipient = Annotated[str, Meta(min_length=1, max_length=4096, extra={"form": "claude-1, or a path"})]

@@ -57,7 +57,7 @@ HANDED_OVER = (
     "{} is handed over, with your text. Do not change it now. Continue with other work; if you wait for a file, end "
     "your turn and keep your task."
 )
-NOT_HELD = "You do not have the file {}, so nothing was handed over; list_tasks shows your files."
+NOT_HELD = "You do not have the file {}, so nothing was handed over."
 READS_WHEN = {
     "working": "reads the message after its next tool call",
     "idle": "reads the message when its user writes to it",

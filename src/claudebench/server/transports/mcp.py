@@ -19,9 +19,10 @@ from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.rpc.tool_schema import input_schema
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import record_error
-from claudebench.errors import ClaudeBenchError, InvalidParams, UnknownCommand
+from claudebench.domains.sessions.worker_tools import shorten_tool
+from claudebench.errors import ClaudeBenchError, InvalidParams, Unauthorized, UnknownCommand
 from claudebench.identity import TASK_TOOLS
-from claudebench.server.transports.headers import read_clues, read_metadata
+from claudebench.server.transports.headers import read_clues, read_metadata, read_worker_task
 from claudebench.server.transports.http import HttpResponse, encode_json
 
 if TYPE_CHECKING:
@@ -46,11 +47,10 @@ CACHED_MS = 60_000
 ACCEPTED = HttpResponse(202, body=b"", headers=())
 TEXT_MAX = 256
 INSTRUCTIONS = (
-    "Several agents share the tasks of this repository. Unless you were started for a task, take one with next_task "
-    "before work of more than one step, or add it with add_tasks and take it. As soon as the work is done and checked, "
-    "end the task with finish_task; a question or a quick single change needs no task."
+    "Several agents share the tasks of this repository. Before work of more than one step, take one with next_task, "
+    "or add it with add_tasks and take it. As soon as the work is done and checked, end the task with finish_task; "
+    "a question or a quick single change needs no task."
 )
-TASK_INSTRUCTIONS = "You were started for one task. As soon as the work is done and checked, end it with finish_task."
 
 
 def describe_tool(command: CommandSpec) -> Json:
@@ -228,7 +228,7 @@ async def _answer_stateless(
             result = {
                 "supportedVersions": [REVISION],
                 "capabilities": CAPABILITIES,
-                "instructions": _instructions(access),
+                **_instructions(access, headers),
             }
         case "tools/list":
             result = await _list_tools(params, access, headers)
@@ -251,7 +251,7 @@ async def _answer_with_handshake(
                 "protocolVersion": wanted if wanted in HANDSHAKE_REVISIONS else HANDSHAKE_REVISIONS[0],
                 "capabilities": CAPABILITIES,
                 "serverInfo": SERVER_INFO,
-                "instructions": _instructions(access),
+                **_instructions(access, headers),
             }
         case "ping":
             return {}
@@ -263,8 +263,14 @@ async def _answer_with_handshake(
             raise _unknown_method(method)
 
 
-def _instructions(access: CallerAccess) -> str:
-    return TASK_INSTRUCTIONS if access.identity.task else INSTRUCTIONS
+def _own_task(access: CallerAccess, headers: Mapping[bytes, bytes]) -> str | None:
+    """Return the task for which the calling agent was started, with or without a sandbox."""
+    return access.identity.task or read_worker_task(headers)
+
+
+def _instructions(access: CallerAccess, headers: Mapping[bytes, bytes]) -> Json:
+    # A worker's agent gets its rules when its session starts, because not every client shows these instructions.
+    return {} if _own_task(access, headers) else {"instructions": INSTRUCTIONS}
 
 
 def _unknown_method(method: str) -> UnknownCommand:
@@ -277,8 +283,15 @@ async def _list_tools(params: McpParams, access: CallerAccess, headers: Mapping[
     if clues.agent != "opencode":  # its process can serve many repositories, and only our plugin adds these tools
         await _find_session(access, clues)
     commands = access.dispatcher.registry.tools.values()
-    usable = [command for command in commands if not access.identity.task or command.name in TASK_TOOLS]
-    return {"tools": [describe_tool(command) for command in usable]}
+    if not _own_task(access, headers):
+        return {"tools": [describe_tool(command) for command in commands]}
+    is_confined = bool(access.identity.task)
+    tools = [
+        shorten_tool(command.name, describe_tool(command), is_confined=is_confined)
+        for command in commands
+        if command.name in TASK_TOOLS
+    ]
+    return {"tools": tools}
 
 
 async def _find_session(access: CallerAccess, clues: SessionClues) -> Session:
@@ -296,6 +309,8 @@ async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[b
     if isinstance(traceparent, str):
         metadata = msgspec.structs.replace(metadata, traceparent=traceparent[:TEXT_MAX])
     try:
+        if command.name not in TASK_TOOLS and (task := _own_task(access, headers)):
+            raise Unauthorized(f"this session is for the task {task} only, so it cannot run {command.tool_name}")
         session = await _find_session(access, _find_clues(params.meta, headers))
         if session.instance_id or access.identity.task:  # a task token cannot name its instance in a header
             metadata = msgspec.structs.replace(metadata, instance_id=session.instance_id, session_id=session.session_id)

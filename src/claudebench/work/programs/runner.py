@@ -18,7 +18,9 @@ from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
 from claudebench.machine.membership import find_membership
 from claudebench.retry import doubled_s
+from claudebench.work.model import SHORT_BYTES_MAX, fit
 from claudebench.work.programs.arguments import find_program
+from claudebench.work.programs.last_message import needs_user
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
@@ -171,7 +173,7 @@ class ProgramRunner:
         await self.require_success(job, program, ending)
         if parts := ending.report.get("parts"):
             raise SplitTask(parts)
-        summary = ending.report.get("summary")
+        summary = ending.report.get("summary") or fit(job.mask(ending.answer), SHORT_BYTES_MAX)
         return {"output": ending.output, "summary": summary} if summary else {"output": ending.output}
 
     async def save_agent(self, job: Job, program: Program) -> None:
@@ -295,9 +297,11 @@ class ProgramRunner:
             author = ending.report.get("instanceId", "worker")
             await self.call("task.comment", id=job.id, text=job.mask(summary), instanceId=author, relayed=True)
             raise TaskInterrupted(f"given back: {summary}", _release_delay_s(job))
-        if outcome:
-            return
-        # No outcome was reported, so infer it from how the program ended.
+        if not outcome:
+            await self._require_clean_end(job, program, ending)
+
+    async def _require_clean_end(self, job: Job, program: Program, ending: Ending) -> None:
+        """Infer the outcome of a run without a report from how the program ended."""
         if self.budgets and ending.is_over_budget:
             # This raises AskUser or Paused if a budget is still used up.
             await self.budgets.require(job)
@@ -308,6 +312,8 @@ class ProgramRunner:
             raise ReleaseTask(_release_delay_s(job))
         if ending.code:
             raise _describe_failure(job, program, ending)
+        if needs_user(ending.answer):
+            raise AskUser(fit(job.mask(ending.answer), SHORT_BYTES_MAX))
 
     async def call(self, method: str, /, **params: Any) -> Any:
         """Call a command about a task, as `call_until_answered` does.

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 INSTRUCTIONS = """\
 Your change has not landed yet, because it seems to have a secret or a huge file. Remove each one. Read a secret from \
-the environment or from an ignored file, and use a placeholder in examples. Never quote it in your summary, which \
+the environment or from an ignored file, and use a placeholder in examples. Never quote it in your reply, which \
 becomes the commit message. Earlier commits in this directory are not pushed. If a finding is a false alarm, do not \
 disguise it: leave it, and the user will decide. The findings:"""
 CI_INSTRUCTIONS = """\
