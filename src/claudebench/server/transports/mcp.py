@@ -309,7 +309,8 @@ async def _call_tool(params: McpParams, access: CallerAccess, headers: Mapping[b
     if isinstance(traceparent, str):
         metadata = msgspec.structs.replace(metadata, traceparent=traceparent[:TEXT_MAX])
     try:
-        if command.name not in TASK_TOOLS and (task := _own_task(access, headers)):
+        task = _own_task(access, headers)
+        if task and command.name not in TASK_TOOLS:
             raise Unauthorized(f"this session is for the task {task} only, so it cannot run {command.tool_name}")
         session = await _find_session(access, _find_clues(params.meta, headers))
         if session.instance_id or access.identity.task:  # a task token cannot name its instance in a header
