@@ -4,14 +4,20 @@ from __future__ import annotations
 
 from time import time
 from typing import TYPE_CHECKING, Any
+from unittest.mock import AsyncMock
 
 import pytest
 from tests.support.git import git
 from tests.support.undo import Developer, describe_steps, list_calls, run_shell, undo
+from tests.support.undo_requests import LIMITS
 
-from claudebench.errors import Conflict
+from claudebench.core.store.address import StoreAddress
+from claudebench.core.store.connection import Connection
+from claudebench.domains.undo.undo import UndoEvents
+from claudebench.errors import Conflict, Unavailable
 from claudebench.testing import eventually
-from claudebench.undo.snapshots import LATENCY_S
+from claudebench.undo.model import CallStart
+from claudebench.undo.snapshots import LATENCY_S, Snapshots
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -93,3 +99,15 @@ async def test_a_removed_worktree_stays_removed(agents: RawClient, operator: Raw
 
     with pytest.raises(Conflict, match="claudebench review reject"):
         await undo(operator, ada.name)
+
+
+async def test_a_call_ends_while_the_store_is_down(tmp_path: Path) -> None:
+    """The scan after a call runs although the call's task cannot be looked up."""
+    unconnected = Connection(StoreAddress(socket=str(tmp_path / "missing.sock")))
+    events = UndoEvents(unconnected, Snapshots(tmp_path, LIMITS, is_on=True), str, list_cache={})
+    scan = AsyncMock(return_value=None)
+
+    with pytest.raises(Unavailable):
+        await events.record_call(CallStart(workspace="w", agent="ada", summary=""), scan())
+
+    scan.assert_awaited_once()

@@ -187,3 +187,18 @@ async def test_counts_that_the_store_did_not_take_are_sent_again(agent: CountedA
 
     await eventually(lambda: len(sent) == 2)
     assert sent[0] == sent[1]
+
+
+@pytest.mark.parametrize("tool", ["mcp__claudebench__next_task", "Bash"])
+async def test_quick_calls_before_a_claim_are_not_charged_to_the_task(agent: CountedAgent, tool: str) -> None:
+    """Requests whose counting was put off belong to no task, even if the agent claims one at once."""
+    await agent.client.call("task.create", text="count")
+    agent.write(agent.line("first"))
+    await agent.hook()
+    session = (await agent.rows("session", total=245))[0]["group"]["session"]
+    agent.write(agent.line("put off"))
+    await agent.hook()
+    await agent.hook(tool_name=tool, tool_input={"command": "claudebench task claim"})
+    await agent.client.call("task.claim", instanceId=session)
+
+    assert [row["group"]["task"] for row in await agent.rows("task", total=490)] == [""]

@@ -39,6 +39,7 @@ CALL_ENDED = LuaScript(__package__, "call_ended", is_confirmed=False, is_routine
 UNDONE = LuaScript(__package__, "undone")
 TASK_OF_CALL = LuaScript(__package__, "task_of_call")
 SCRIPTS = (CALL_ENDED, UNDONE, TASK_OF_CALL)
+SCAN_WITHIN_S = 0.005
 NAMED_MAX = 20  # files named in the message to an agent
 SETTLED_MAX = 5_000  # calls whose loss reports one undo clears
 Target = Annotated[str, Meta(min_length=1, max_length=200, description="A call (c-41), an agent or a task")]
@@ -136,10 +137,15 @@ class UndoEvents:
 
     async def record_call(self, start: model.CallStart, ending: Awaitable[model.EndedCall | None]) -> None:
         """Wait for a call's final scan. If it changed something, store its task, emit an event and report any loss."""
-        # Look up the task right away: by the end of the scan, the agent may have finished it or claimed another.
-        task_number, ended = await asyncio.gather(
-            self.connection.run(TASK_OF_CALL, start.workspace, self.given_ms(), start.agent), ending
-        )
+        try:
+            # Look up the task right away: by the end of the scan, the agent may have finished it or claimed another.
+            lookup = self.connection.run(TASK_OF_CALL, start.workspace, self.given_ms(), start.agent)
+            # The hook waits for the same round trip. Its reply goes first, because the scan competes for a processor.
+            await asyncio.wait((lookup,), timeout=SCAN_WITHIN_S)
+        except ClaudeBenchError:
+            await ending  # the call must also end while the store is down
+            raise
+        task_number, ended = await asyncio.gather(lookup, ending)
         if not ended:
             return
         if task_number:

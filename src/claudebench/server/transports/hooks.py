@@ -89,7 +89,9 @@ async def answer(
         access = grant_access()
         reply = await _decide(adapter, event, sender, headers, access)
         if adapter is claude_code and access.is_local and watches.concerns(event):
-            reply = await asyncio.to_thread(watches.add_watched_files, event, reply)
+            update = asyncio.get_running_loop().run_in_executor(None, watches.add_watched_files, event, reply)
+            if event["hook_event_name"] != "PostToolUse":  # an edit only extends the list, and need not wait for that
+                reply = await update
         return HttpResponse(200, encode_json(reply))
     except ClaudeBenchError as error:
         answer_headers = (JSON_HEADER, CLOSE_HEADER) if isinstance(error, Refused) else (JSON_HEADER,)
@@ -145,16 +147,7 @@ async def _decide(
     counted = access.usage.note(event, call, caller)  # the session whose tokens need counting, or None
     if call.params.get("event") == USAGE_EVENT:
         return await _answer_usage(event, counted, access) if counted else {}
-    is_ordinary_call = counted is not None and _is_ordinary_call(call)
-    if counted and not is_ordinary_call:
-        await access.usage.count_deferred(counted, CONFIRM_S)
-    try:
-        result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
-    finally:
-        if counted and is_ordinary_call:
-            access.usage.start_or_defer(counted)
-        elif counted:
-            access.usage.start(counted)
+    result = await _run_and_count(call, params, caller, counted, access)
     outcome = msgspec.to_builtins(result)
     access.session_directory.observe(session, call, outcome, caller.host)
     if not counted:
@@ -164,6 +157,23 @@ async def _decide(
     if CONFIRM_FIELD in event:
         return reply | await _confirm_counts(event, session.session_id, access)
     return reply
+
+
+async def _run_and_count(
+    call: HookCall, params: bytes, caller: Caller, counted: CountedSession | None, access: CallerAccess
+) -> object:
+    """Return the result of a hook's command, and have the session's tokens counted after the reply."""
+    is_ordinary = counted is not None and _is_ordinary_call(call)
+    if counted and not is_ordinary:
+        await access.usage.count_deferred(counted, CONFIRM_S)
+    try:
+        result, *_ = await access.dispatcher.dispatch(call.command, params, caller)
+        return result
+    finally:
+        if counted and is_ordinary:
+            access.usage.start_or_defer(counted)
+        elif counted:
+            access.usage.start(counted)
 
 
 def _is_ordinary_call(call: HookCall) -> bool:
