@@ -30,6 +30,8 @@ PACKAGE = f"{Path(claudebench.__file__).parent}/"
 COMPREHENSIONS = ("<listcomp>", "<dictcomp>", "<setcomp>")
 TIMERS = ("RespProtocol._check_timeouts", "RunningClock.")  # on a busy machine, they run during each operation
 LATER_TURNS = 10  # of the event loop, for the work that follows a reply
+FOLLOW_UPS = ("UsageCounter._count", "ActivityWriter._write", "Snapshots._start_task")  # a report waits for these tasks
+AT_MODEL_PACE = "PYTEST_AT_MODEL_PACE"  # with this variable, hooks share no work, as if seconds lay between them
 
 
 class CallCounter:
@@ -74,12 +76,17 @@ def plant() -> None:
     def report(turns: int) -> None:
         if turns:
             asyncio.get_running_loop().call_soon_threadsafe(report, turns - 1)
+        elif any(getattr(task.get_coro(), "__qualname__", "").startswith(FOLLOW_UPS) for task in asyncio.all_tasks()):
+            asyncio.get_running_loop().call_later(0.001, report, LATER_TURNS)
         else:
             os.write(1, json.dumps(counter.stop()).encode() + b"\n")
             counter.start()
 
     signal.signal(signal.SIGUSR1, lambda *_: report(LATER_TURNS))
     patch = pytest.MonkeyPatch()
+    if AT_MODEL_PACE in os.environ:
+        patch.setattr("claudebench.domains.usage.counter.COMBINED_S", 0)
+        patch.setattr("claudebench.domains.sessions.activity.SEND_AFTER_S", 0)
     # As under load, a request has no detailed trace.
     patch.setattr(tracing, "DETAILED_AT_ONCE", 0)
     patch.setattr(tracing, "DETAILED_EVERY_NS", 3600 * 10**9)

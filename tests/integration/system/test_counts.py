@@ -16,13 +16,17 @@ import re
 import signal
 import sys
 from collections import Counter, defaultdict
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.integration.agent_sessions import AgentSession
 from tests.support import call_counts
+from tests.support.counted_calls import PRICES, CountedCall
 from tests.support.record_counts import count_recorded_tasks
+from tests.support.timeouts import PATIENT_SNAPSHOTS
+from tests.support.undo import create_shop
+from tests.support.undo_requests import LocalSnapshots
 
 from claudebench import Job, Worker
 from claudebench.core.store.address import StoreAddress
@@ -39,6 +43,7 @@ if TYPE_CHECKING:
 
 RECORDED = Path(__file__).with_name("counts.json")
 COMMAND = "scripts/test tests/integration/system/test_counts.py --counts"
+SCRIPT_COMMANDS = ("eval", "evalsha", "evalsha_ro", "fcall")
 RUNS = 25
 GROWTH_MAX = 0.05
 FALL_MAX = 0.10
@@ -57,7 +62,7 @@ class Meter:
     def __init__(self, server: Server, store: Connection) -> None:
         self.counts: dict[str, Counter[str]] = {}
         self._server = server
-        self._store = store
+        self.store = store
 
     async def measure(self, name: str, operation: Operation, *, with_client: bool = False) -> None:
         """Add the counts of an operation, which receives a new number with three digits each time."""
@@ -77,13 +82,32 @@ class Meter:
                 runs["calls in client and worker"].append(calls)
         self.counts |= {f"{name}: {kind}": usual_counts(each) for kind, each in runs.items()}
 
+    async def measure_tool(self, agent: AgentSession, tool: str, checkout: Path) -> None:
+        """Add the counts of a whole tool call: both hooks, and all the work that follows them."""
+        runs: defaultdict[str, list[Counter[str]]] = defaultdict(list)
+        for number in range(100, 100 + RUNS):
+            call = CountedCall(tool, number, checkout)
+            call.write_model_reply()
+            before = await self._store_commands()
+            assert await agent.hook("PreToolUse", **call.hook_fields) == {}
+            calls = await self._server_calls()
+            call.run()
+            assert await agent.hook("PostToolUse", **call.hook_fields, tool_response="") == {}
+            calls += await self._server_calls()
+            commands = await self._store_commands() - before
+            runs["calls in the server"].append(calls)
+            runs["store commands"].append(commands)
+            runs["scripts"].append(Counter(scripts=sum(commands[name] for name in SCRIPT_COMMANDS)))
+            runs["events for the record"].append(Counter(xadd=commands["xadd"]))
+        self.counts |= {f"whole {tool} call: {kind}": usual_counts(each) for kind, each in runs.items()}
+
     async def _server_calls(self) -> Counter[str]:
         assert self._server.process.stdout
         os.kill(self._server.pid, signal.SIGUSR1)
         return Counter(json.loads(await self._server.process.stdout.readline()))
 
     async def _store_commands(self) -> Counter[str]:
-        statistics = (await self._store.command("INFO", "commandstats")).decode()
+        statistics = (await self.store.command("INFO", "commandstats")).decode()
         found = re.findall(r"cmdstat_([^:]+):calls=(\d+)", statistics)
         return Counter({name: int(calls) for name, calls in found if name != "info"})
 
@@ -128,30 +152,51 @@ async def hold_vote(client: RawClient, decision: str) -> None:
         await client.call("system.quorum.vote", decision=decision, electorate=[*BALLOTS], instanceId=voter, value=value)
 
 
-async def count_operations(folder: Path) -> dict[str, Counter[str]]:
-    """Return the calls by function, and the store commands by name, of each operation."""
-    async with (
-        serve(folder / "data", "--database-url", "none", env=call_counts.ENVIRONMENT) as server,
-        server.client() as client,
-    ):
+@asynccontextmanager
+async def metered_server(data: Path, variables: dict[str, str]) -> AsyncIterator[tuple[Server, Meter]]:
+    """Run a server that counts its calls."""
+    async with serve(data, "--database-url", "none", env=call_counts.ENVIRONMENT | variables) as server:
         store = Connection(StoreAddress(socket=json.loads((server.data_dir / "lock").read_text())["store"]["socket"]))
         await store.open()
         try:
             await store.command("HSET", prefix("default") + KEYS["meta"].tail, "test", 1)  # accepts an injected time
-            meter = Meter(server, store)
-            async with busy_worker(server) as next_task:
-                await meter.measure("worker task", next_task, with_client=True)
-            meter.counts |= await count_recorded_tasks(store, folder)
-            await meter.measure("task.create", lambda n: client.call("task.create", text=f"Fix test {n}"))
-            await meter.measure("batch of 16 task.create", lambda n: client.rpc(enqueue_batch(n)))
-            agent = await AgentSession(client).join()
-            line = "git diff --stat -- src/cart{}.py | head -20"
-            await meter.measure("tool call", lambda n: agent.run(line.format(n), tool_use_id=f"call-{n}"))
-            await meter.measure("fleet.report", lambda _: client.call("fleet.report", observer="ada", views=VIEWS))
-            await meter.measure("vote of three", lambda n: hold_vote(client, f"release-{n}"))
+            yield server, Meter(server, store)
         finally:
             await store.close()
+
+
+async def count_operations(folder: Path) -> dict[str, Counter[str]]:
+    """Return the calls by function, and the store commands by name, of each operation."""
+    async with metered_server(folder / "data", {}) as (server, meter), server.client() as client:
+        async with busy_worker(server) as next_task:
+            await meter.measure("worker task", next_task, with_client=True)
+        meter.counts |= await count_recorded_tasks(meter.store, folder)
+        await meter.measure("task.create", lambda n: client.call("task.create", text=f"Fix test {n}"))
+        await meter.measure("batch of 16 task.create", lambda n: client.rpc(enqueue_batch(n)))
+        agent = await AgentSession(client).join()
+        line = "git diff --stat -- src/cart{}.py | head -20"
+        await meter.measure("tool call", lambda n: agent.run(line.format(n), tool_use_id=f"call-{n}"))
+        await meter.measure("fleet.report", lambda _: client.call("fleet.report", observer="ada", views=VIEWS))
+        await meter.measure("vote of three", lambda n: hold_vote(client, f"release-{n}"))
     return meter.counts
+
+
+async def count_tool_calls(folder: Path) -> dict[str, Counter[str]]:
+    """Return what the server, the store and the snapshot process do for each kind of tool call."""
+    checkout = create_shop(folder / "shop")
+    variables = {call_counts.AT_MODEL_PACE: "1", **PRICES, **PATIENT_SNAPSHOTS}
+    async with metered_server(folder / "agents", variables) as (server, meter), server.client() as client:
+        agent = await AgentSession(client).join()
+        for tool in ("Bash", "Edit", "Read"):
+            await meter.measure_tool(agent, tool, checkout)
+    counts = meter.counts
+    if sys.platform != "linux":  # without inotify, each scan walks the whole checkout
+        return counts
+    with closing(LocalSnapshots(folder / "snapshots")) as snapshots:
+        for tool in ("Bash", "Edit"):
+            runs = [CountedCall(tool, number, checkout).count_snapshots(snapshots) for number in range(RUNS)]
+            counts |= {f"whole {tool} call: {kind}": usual_counts([run[kind] for run in runs]) for kind in runs[0]}
+    return counts
 
 
 async def test_counts_do_not_grow(
@@ -161,7 +206,9 @@ async def test_counts_do_not_grow(
     # What other tests of this process may have left, and what would give the worker more to do.
     monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)
     monkeypatch.setattr(logging.getLogger("claudebench.worker"), "disabled", True)
-    counts = await count_operations(tmp_path)
+    # Otherwise the machine's speed decides whether undo reads a file again because it was just written.
+    monkeypatch.setattr("claudebench.undo.large.copying.TICK_NS", 0)
+    counts = await count_operations(tmp_path) | await count_tool_calls(tmp_path)
     totals = {name: counts[name].total() for name in sorted(counts)}
     if (option := pytestconfig.getoption("counts")) == "write":
         RECORDED.write_text(json.dumps(totals, indent=2) + "\n")
