@@ -18,6 +18,7 @@ from claudebench.core.feed.tailer import Tailer
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.rpc.event_waits import EventWaits
+from claudebench.core.rpc.stages import STAGED_CALLS_MIN, next_stage
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.sessions.directory import SessionDirectory
 from claudebench.domains.tasks.waiting_claims import WaitingClaims
@@ -187,17 +188,14 @@ class RequestRouter:
                 else:
                     self._check_command_path(path)
                     body = request.small_body() or await body_reader.read(request)
-                    response = await _run_command(request, path, body, grant_access)
+                    is_staged = self.http_connections.count_busy() >= STAGED_CALLS_MIN
+                    if is_staged:
+                        await next_stage()
+                    response = await _run_command(request, path, body, grant_access, is_staged=is_staged)
             except ClaudeBenchError as error:
                 response = http.problem_response(error)
                 span.fail(error.code)
-            headers = response.headers
-            if workspace and len(request.workspace) > len(workspace):
-                # The URL named the workspace without its hash suffix. Send the full name for later requests.
-                headers += ((b"claudebench-workspace", request.workspace.encode()),)
-            if trace_id := span.trace_id:  # for `claudebench server trace`
-                headers += ((http.TRACE_HEADER, trace_id.encode()),)
-            return HttpResponse(response.status, response.body, headers)
+            return _add_headers(response, request, route, span.trace_id)
 
     def _grant_access(self, request: HttpRequest, workspace: str, identity: Identity | Unauthorized) -> CallerAccess:
         """Return the caller's access and note the workspace's full name, or raise the failed authentication."""
@@ -328,15 +326,28 @@ class RequestRouter:
         return response
 
 
-def _run_command(request: HttpRequest, path: str, body: bytes, grant_access: GrantAccess) -> Awaitable[HttpResponse]:
+def _run_command(
+    request: HttpRequest, path: str, body: bytes, grant_access: GrantAccess, *, is_staged: bool
+) -> Awaitable[HttpResponse]:
     """Pass a POST request to the transport for its path: JSON-RPC, MCP or REST."""
     if path == "/rpc":
-        return jsonrpc.answer(body, grant_access, request.headers)
+        return jsonrpc.answer(body, grant_access, request.headers, is_staged=is_staged)
     if path == MCP_PATH:
         return mcp.answer(body, grant_access, request.headers)
     # The URL's prefix before the command's path.
     root = request.path[: -len(path)]
     return rest.answer(path, root, request.headers, body, grant_access)
+
+
+def _add_headers(response: HttpResponse, request: HttpRequest, route: RequestRoute, trace_id: str) -> HttpResponse:
+    """Return a response with its workspace and its trace id, which is empty without a trace."""
+    headers = response.headers
+    if route.workspace and len(request.workspace) > len(route.workspace):
+        # The URL named the workspace without its hash suffix. Send the full name for later requests.
+        headers += ((b"claudebench-workspace", request.workspace.encode()),)
+    if trace_id:
+        headers += ((http.TRACE_HEADER, trace_id.encode()),)
+    return HttpResponse(response.status, response.body, headers)
 
 
 def _is_command(app: App, path: str) -> bool:

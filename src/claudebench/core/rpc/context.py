@@ -105,6 +105,7 @@ class Caller(msgspec.Struct, frozen=True):
     address: str = ""
     connection: ClientConnection | None = None
     turn: BatchTurn | None = None
+    is_staged: bool = False  # see `stages.py`
     batch_creator: str | None = None
 
     @property

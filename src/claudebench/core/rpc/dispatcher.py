@@ -17,6 +17,7 @@ from claudebench.core.resilience.policy import PolicyCall
 from claudebench.core.rpc import task_scope
 from claudebench.core.rpc.context import Caller, Context
 from claudebench.core.rpc.envelope import CommandResult
+from claudebench.core.rpc.stages import next_stage
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
@@ -89,6 +90,8 @@ class Dispatcher:
             code = 0
             try:
                 request = _accept(bound, params, context)
+                if caller.is_staged and is_from_client:
+                    await next_stage()
                 if who.task and is_from_client:
                     request = await self._limit_to_task(request, caller)
                 if command.policy.cache and is_from_client:
@@ -103,6 +106,7 @@ class Dispatcher:
                 return CommandResult(result, context.position)
             except ClaudeBenchError as error:
                 code = error.code
+                record_failure(code)
                 if error.outcome == "not_done" and (context.position or context.has_changed):
                     error.outcome = "unknown"  # not `done`: the handler may have had further changes to make
                 if self._security_events:
@@ -110,10 +114,9 @@ class Dispatcher:
                 raise
             except Exception as error:
                 code = Internal.code
+                record_failure(code)
                 raise log_internal_error(name, error) from error
             finally:
-                if code:
-                    record_failure(code)
                 bound.instrument.finish(started + context.waited_ns, caller.workspace, metadata.traceparent, code)
                 if who.role in PERSONS and command.needs_person and self._security_events and is_from_client:
                     self._security_events.record_operator_command(name, caller, code, changes=command.changes)

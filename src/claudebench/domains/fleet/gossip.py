@@ -95,10 +95,10 @@ class GossipStore:
             LimitReached: the observer is an instance, and the workspace has 50 observers.
         """
         lost = len([view for view in views if not view.is_reached])
-        reply = await self.connection.run(
+        has_event, since_ms, sides = await self.connection.run(
             REPORT, origin.workspace, *origin.script_arguments, observer, _encode_views(views), lost
         )
-        return self._read_partition(origin, *reply)
+        return self._read_partition(origin, has_event, since_ms, sides)
 
     async def read(self, origin: Origin) -> tuple[Partition, Reports]:
         """Return the partition and the valid reports by observer."""

@@ -69,6 +69,10 @@ class HttpConnections:
         """The share of the limit that is busy."""
         return max(sum(self._busy_by_process), 0) / self._limit
 
+    def count_busy(self) -> int:
+        """Return the number of requests that this process is handling, except those in a long wait."""
+        return self._busy_by_process[self._slot]
+
     def add(self, connection: HttpConnection) -> None:
         """Add a new connection, which is idle. It is closed at once if the limit is reached and no other is idle."""
         if len(self._idle) + len(self._busy) - len(self._waiting) >= self._limit + HOOK_RESERVE:

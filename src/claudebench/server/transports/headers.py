@@ -15,7 +15,7 @@ from claudebench.errors import InvalidRequest
 from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Awaitable, Mapping
 
     from claudebench.core.rpc.context import Caller
     from claudebench.server.transports.access_policy import CallerAccess
@@ -70,25 +70,30 @@ def read_wait_s(headers: Mapping[bytes, bytes]) -> int:
     return int(wait_s) if _WAIT_S.match(wait_s) else 0
 
 
-def needs_session(command: str) -> bool:
-    """Return whether a command's caller must be passed to `add_session`."""
-    return command in NAMING_COMMANDS or command.startswith(SESSION_COMMANDS)
+def dispatch_for(
+    caller: Caller, command: str, params: msgspec.Raw, access: CallerAccess, headers: Mapping[bytes, bytes]
+) -> Awaitable[envelope.CommandResult]:
+    """Run a command. Only the commands of agent sessions first look for the session that the headers describe."""
+    needs_session = command in NAMING_COMMANDS or command.startswith(SESSION_COMMANDS)
+    if needs_session and not caller.metadata.instance_id and not caller.identity.task:
+        return _dispatch_for_session(caller, command, params, access, headers)
+    return access.dispatcher.dispatch(command, params, caller)
 
 
-async def add_session(caller: Caller, command: str, access: CallerAccess, headers: Mapping[bytes, bytes]) -> Caller:
-    """Return the caller as its agent session, unless it names an instance or has a task token.
+async def _dispatch_for_session(
+    caller: Caller, command: str, params: msgspec.Raw, access: CallerAccess, headers: Mapping[bytes, bytes]
+) -> envelope.CommandResult:
+    """Run a command for the caller's agent session.
 
     A `session.*` command runs in the session's workspace, under the session's name. A command that only stores its
     author's name stays in the requested workspace, and gets the name only if the session is in that workspace too.
     """
-    metadata = caller.metadata
-    if metadata.instance_id or caller.identity.task:
-        return caller
     session = await access.find_session(read_clues(headers))
-    if command in NAMING_COMMANDS and session.workspace != caller.workspace:
-        return caller
-    metadata = replace(metadata, instance_id=session.instance_id, session_id=session.session_id or metadata.session_id)
-    return replace(caller, workspace=session.workspace, metadata=metadata)
+    if command not in NAMING_COMMANDS or session.workspace == caller.workspace:
+        session_id = session.session_id or caller.metadata.session_id
+        metadata = replace(caller.metadata, instance_id=session.instance_id, session_id=session_id)
+        caller = replace(caller, workspace=session.workspace, metadata=metadata)
+    return await access.dispatcher.dispatch(command, params, caller)
 
 
 def read_metadata(

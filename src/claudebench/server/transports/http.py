@@ -38,6 +38,7 @@ BODIES_BYTES_MAX = 32 * BODY_BYTES_MAX
 LARGE_BODY_BYTES = 65_536
 LENGTH_DIGITS_MAX = 20
 NOT_MODIFIED = 304
+_encode_header = b": ".join
 URLS_CACHED = 32  # a workspace has one URL for commands, one for MCP and one for the hooks of each agent
 
 
@@ -199,11 +200,7 @@ def _check_size(size: int) -> None:
 
 def encode_head(status: int, headers: tuple[Header, ...]) -> bytes:
     """Return the status line and the headers of a response."""
-    parts = [_encode_start(status, int(time()))]
-    for name, value in headers:
-        parts += (name, b": ", value, b"\r\n")
-    parts.append(b"\r\n")
-    return b"".join(parts)
+    return b"\r\n".join((_encode_start(status, int(time())), *map(_encode_header, headers), b"\r\n"))
 
 
 def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) -> bytes:
@@ -221,7 +218,7 @@ def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) ->
 
 @lru_cache(maxsize=16)
 def _encode_start(status: int, now_s: int) -> bytes:
-    return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ndate: {format_date_time(now_s)}\r\n".encode()
+    return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ndate: {format_date_time(now_s)}".encode()
 
 
 def problem_response(error: ClaudeBenchError) -> HttpResponse:

@@ -86,6 +86,23 @@ class HttpServer:
         self.protocols: dict[asyncio.Future[None], HttpProtocol] = {}  # the open connections, by their `closed` future
         self.stopping = asyncio.Event()
         self.create_protocol: Callable[..., HttpProtocol] = partial(HttpProtocol, self)
+        self._outbox: list[tuple[HttpProtocol, bytes]] = []
+
+    def send_soon(self, protocol: HttpProtocol, response: bytes) -> None:
+        """Write a response together with the others of this turn of the event loop."""
+        if not self._outbox:
+            asyncio.get_running_loop().call_soon(self._send_all)
+        self._outbox.append((protocol, response))
+
+    def _send_all(self) -> None:
+        outbox = self._outbox
+        self._outbox = []
+        # A write displaces the interpreter's code from the CPU's caches, so no other work is done between two writes.
+        for protocol, response in outbox:
+            if not protocol.transport.is_closing():
+                protocol.transport.write(response)
+        for protocol, _ in outbox:
+            protocol.end_request()
 
     async def serve(self, listener: socket.socket | None) -> None:
         """Accept connections until `stopping` is set. Then close the listener, and give requests 8 s to finish."""
@@ -267,6 +284,16 @@ class HttpProtocol(asyncio.Protocol):
             self.transport.resume_reading()
         return self.transport
 
+    def end_request(self) -> None:
+        """Continue with the next request after a response was written, or close the connection."""
+        self._handler_task = None
+        if self.transport.is_closing():
+            self.abort()
+        elif self._requests.popleft().keep_alive:
+            self._advance()
+        else:
+            self._close()
+
     def close_if_idle(self) -> None:
         """Close after what is buffered, unless a request has no response yet."""
         if not self._requests:
@@ -350,30 +377,23 @@ class HttpProtocol(asyncio.Protocol):
                 response = problem_response(Refused(400, request.failure))
             else:
                 response = await self._server.answer(request)
+            if response is not None:
+                self._send(request, response)
         except BaseException:
             self.abort()
             raise
         finally:
             self._server.tasks.discard(self._handler_task)
-        # The responses of this turn are written in a row, which takes less CPU time.
-        self._loop.call_soon(self._send, request, response)
 
-    def _send(self, request: HttpRequest, response: HttpResponse | None) -> None:
-        """Write the first request's response. Then continue with the next request, or close the connection."""
-        self._handler_task = None
-        if response is None:
-            return
-        if not self._requests or self.transport.is_closing():  # the client is gone, or a stream has failed
+    def _send(self, request: HttpRequest, response: HttpResponse) -> None:
+        """Encode a response for the server, which writes it and then calls `end_request`."""
+        if not self._requests:  # the client is gone, or a stream has failed
             self.abort()
             return
-        self._requests.popleft()
-        is_reusable = request.keep_alive and request.is_complete
-        is_last = not is_reusable or CLOSE_HEADER in response.headers or self._server.stopping.is_set()
-        self.transport.write(encode_response(response, has_body=request.method != "HEAD", is_last=is_last))
-        if is_last:
-            self._close()
-        else:
-            self._advance()
+        if not request.is_complete or CLOSE_HEADER in response.headers or self._server.stopping.is_set():
+            request.keep_alive = False
+        encoded = encode_response(response, has_body=request.method != "HEAD", is_last=not request.keep_alive)
+        self._server.send_soon(self, encoded)
 
     def _close(self) -> None:
         """End the output, and discard input until the client closes: unread input would reset the connection."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
@@ -12,13 +13,14 @@ import msgspec
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import BatchTurn, Caller
 from claudebench.core.rpc.dispatcher import log_internal_error
+from claudebench.core.rpc.stages import STAGED_CALLS_MIN
 from claudebench.core.telemetry.tracing import record_error
 from claudebench.errors import ClaudeBenchError, InvalidRequest, LimitReached
-from claudebench.server.transports.headers import IDEMPOTENCY_KEY, add_session, needs_session, read_metadata
+from claudebench.server.transports.headers import IDEMPOTENCY_KEY, dispatch_for, read_metadata
 from claudebench.server.transports.http import HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 
     from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
@@ -33,10 +35,24 @@ SLICE_S = 0.05  # a slice whose calls wait gives up its turn after this time
 RESPONSE_BYTES_MAX = 4 * 1_048_576
 
 
-async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes, bytes] = NO_HEADERS) -> HttpResponse:
+@dataclass(slots=True)
+class RunningBatch:
+    """What the requests of a batch have in common."""
+
+    access: CallerAccess
+    headers: Mapping[bytes, bytes]
+    is_checked: bool  # `check_text` has accepted the whole batch
+    is_staged: bool
+    is_full: bool = False  # the response is too large for further replies
+
+
+async def answer(
+    body: bytes, grant_access: GrantAccess, headers: Mapping[bytes, bytes] = NO_HEADERS, *, is_staged: bool = False
+) -> HttpResponse:
     """Handle a request or batch. A notification always gets a 204.
 
     `headers` may contain metadata, which apply to every request that has no such member of its own.
+    `is_staged` means that many other requests are running; see `stages.py`.
     """
     try:
         envelope.check_body(body)
@@ -49,22 +65,46 @@ async def answer(body: bytes, grant_access: GrantAccess, headers: Mapping[bytes,
             )
         access = grant_access()
     except ClaudeBenchError as error:
-        return _single_response(envelope.make_error_reply(error, envelope.read_id(body)))
+        return _error_response(error, envelope.read_id(body))
     if requests is not None:
-        return await _run_batch(access, requests, headers, is_checked=_has_valid_text(body))
-    message = await _run_request(access, body, _parse_request(body, headers), headers)
-    return _single_response(message) if message else NO_CONTENT
+        is_large = len(requests) >= STAGED_CALLS_MIN
+        batch = RunningBatch(access, headers, is_checked=_has_valid_text(body), is_staged=is_staged or is_large)
+        return await _run_batch(batch, requests)
+    request = _parse_request(body, headers)
+    if not isinstance(request, envelope.JsonRpcRequest):
+        return _error_response(request, envelope.read_id(body))
+    try:
+        # Reject NUL characters, lone surrogates and duplicate keys.
+        envelope.check_text(body)
+        result = await _dispatch(access, request, headers, is_staged=is_staged)
+    except ClaudeBenchError as error:
+        return NO_CONTENT if request.id is msgspec.UNSET else _error_response(error, request.id)
+    if request.id is msgspec.UNSET:
+        return NO_CONTENT
+    reply = encode_json(envelope.make_reply(result, request.id))
+    return HttpResponse(200, reply, result_headers(result.position, result.age_ms))
 
 
-def _single_response(message: RpcReply) -> HttpResponse:
-    """Return one reply with status 200. An error marks the trace; a result's log position and age become headers."""
-    if not isinstance(message, envelope.JsonRpcReply):
-        record_error(message.error["code"])
-        return HttpResponse(200, encode_json(message))
-    metadata = message.metadata
-    if metadata is msgspec.UNSET:
-        return HttpResponse(200, encode_json(message))
-    return HttpResponse(200, encode_json(message), result_headers(metadata.position, metadata.age_ms))
+def _error_response(error: ClaudeBenchError, id_: envelope.RequestId) -> HttpResponse:
+    """Return an error reply with status 200, and mark the trace."""
+    record_error(error.code)
+    return HttpResponse(200, encode_json(envelope.make_error_reply(error, id_)))
+
+
+def _dispatch(
+    access: CallerAccess,
+    request: envelope.JsonRpcRequest,
+    headers: Mapping[bytes, bytes],
+    turn: BatchTurn | None = None,
+    *,
+    is_staged: bool,
+) -> Awaitable[envelope.CommandResult]:
+    """Run a request's command for its caller."""
+    metadata = request.metadata
+    caller = Caller(
+        access.workspace, access.identity, metadata, "jsonrpc", access.address, access.connection, turn, is_staged
+    )
+    return dispatch_for(caller, request.method, request.params, access, headers)
 
 
 def _has_valid_text(body: bytes) -> bool:
@@ -76,21 +116,19 @@ def _has_valid_text(body: bytes) -> bool:
     return True
 
 
-async def _run_batch(
-    access: CallerAccess, bodies: list[msgspec.Raw], headers: Mapping[bytes, bytes], *, is_checked: bool
-) -> HttpResponse:
+async def _run_batch(batch: RunningBatch, bodies: list[msgspec.Raw]) -> HttpResponse:
     """Run the requests in order. If the response is full, the remaining requests are rejected."""
     replies: list[bytes] = []
     size = 0
     age_ms = 0  # of the oldest degraded result
     turn = None
-    for chunk in _split_batch(access, bodies, headers):
+    for chunk in _split_batch(batch.access, bodies, batch.headers):
         calls = []
-        full = size > RESPONSE_BYTES_MAX
+        batch.is_full = size > RESPONSE_BYTES_MAX
         for body, request in chunk:
             turn = BatchTurn(turn)  # makes this call start after the previous one
-            calls.append(partial(_run_request, access, body, request, headers, turn, is_checked=is_checked, full=full))
-        outcomes = await _run_in_slices(access.dispatcher, calls)
+            calls.append(partial(_run_request, batch, body, request, turn))
+        outcomes = await _run_in_slices(batch.access.dispatcher, calls)
         for (_, request), outcome in zip(chunk, outcomes, strict=True):
             if reply := _encode_outcome(request, outcome):
                 replies.append(reply)
@@ -193,39 +231,20 @@ def _parse_request(
 
 
 async def _run_request(
-    access: CallerAccess,
-    body: bytes | msgspec.Raw,
-    request: envelope.JsonRpcRequest | ClaudeBenchError,
-    headers: Mapping[bytes, bytes],
-    turn: BatchTurn | None = None,
-    *,
-    is_checked: bool = False,
-    full: bool = False,
+    batch: RunningBatch, body: msgspec.Raw, request: envelope.JsonRpcRequest | ClaudeBenchError, turn: BatchTurn
 ) -> RpcReply | None:
-    """Run one request, and return its reply, or None for a notification.
-
-    In a batch, `turn` keeps the requests in order, `is_checked` means that `check_text` has accepted the whole batch,
-    and `full` rejects the request because the response is already too large.
-    """
+    """Run one request of a batch in its turn, and return its reply, or None for a notification."""
     if not isinstance(request, envelope.JsonRpcRequest):
-        if turn:
-            turn.end()
+        turn.end()
         return envelope.make_error_reply(request, envelope.read_id(body))
     try:
-        if full:
+        if batch.is_full:
             raise LimitReached("the response to this batch is full; send the remaining requests again", reason="answer")
-        if not is_checked:
-            # Reject NUL characters, lone surrogates and duplicate keys.
+        if not batch.is_checked:
             envelope.check_text(bytes(body))
-        caller = Caller(
-            access.workspace, access.identity, request.metadata, "jsonrpc", access.address, access.connection, turn
-        )
-        if needs_session(request.method):
-            caller = await add_session(caller, request.method, access, headers)
-        result = await access.dispatcher.dispatch(request.method, request.params, caller)
+        result = await _dispatch(batch.access, request, batch.headers, turn, is_staged=batch.is_staged)
         return None if request.id is msgspec.UNSET else envelope.make_reply(result, request.id)
     except ClaudeBenchError as error:
         return None if request.id is msgspec.UNSET else envelope.make_error_reply(error, request.id)
     finally:
-        if turn:
-            turn.end()
+        turn.end()

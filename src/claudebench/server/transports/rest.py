@@ -12,7 +12,7 @@ from claudebench.core.rpc import envelope
 from claudebench.core.rpc.command import http_path
 from claudebench.core.rpc.context import Caller
 from claudebench.errors import UnknownCommand
-from claudebench.server.transports.headers import add_session, needs_session, read_metadata
+from claudebench.server.transports.headers import dispatch_for, read_metadata
 from claudebench.server.transports.http import JSON_HEADER, HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
@@ -42,9 +42,7 @@ async def answer(
     name = find_command(access.dispatcher.registry, path, root)
     envelope.check_text(bytes(params))
     caller = Caller(access.workspace, access.identity, metadata, TRANSPORT, access.address, access.connection)
-    if needs_session(name):
-        caller = await add_session(caller, name, access, headers)
-    outcome = await access.dispatcher.dispatch(name, params, caller)
+    outcome = await dispatch_for(caller, name, params, access, headers)
     return HttpResponse(200, encode_json(outcome.result), result_headers(outcome.position, outcome.age_ms))
 
 
