@@ -26,7 +26,7 @@ from claudebench.bench.machine import describe_machine
 
 CALLS = {"claude-code": 30, "codex": 30}
 SLOW_CLIENT_CALLS = 12
-CALLS_MAX = 150  # one page of `undo.list` must hold a session
+CALLS_MAX = 120  # one page of `undo.list` must hold a session
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
 
@@ -66,11 +66,11 @@ async def _measure(client: str, folder: Path, pythons: dict[str, Path], options:
             await stack.enter_async_context(arm.set_up(pythons.get(arm.name)))
             interactive[arm.name] = await session.capture_request(arm, client)  # also fills the client's caches
         for number in range(1, options.rounds + 1):
-            for arm in arms if number % 2 else reversed(arms):
-                times = await session.time_session(arm, client, number, calls)
-                results.sessions.setdefault(arm.name, []).append(times)
-                shell_ms = median(times.wall_ms["shell"])
-                _report(f"{client}, round {number} of {options.rounds}, {arm.name}: {shell_ms:.1f} ms a shell call")
+            sessions = await session.time_round(arms if number % 2 else arms[::-1], client, number, calls)
+            for name, times in sessions.items():
+                results.sessions.setdefault(name, []).append(times)
+            shell_ms = ", ".join(f"{arm.name} {median(sessions[arm.name].wall_ms['shell']):.1f}" for arm in arms)
+            _report(f"{client}, round {number} of {options.rounds}, ms for a shell call: {shell_ms}")
         without, _, *guarded = arms
         unattended = {arm.name: await session.capture_unattended_request(arm, client) for arm in guarded}
         unattended[WITHOUT] = await session.capture_worktree_request(without, client)
@@ -97,7 +97,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--before", metavar="COMMIT", help="also measure this commit")
     parser.add_argument("--checkout", type=Path, default=Path(), help="the repository to copy [default: this one]")
     parser.add_argument("--rounds", type=int, default=5, help="0 measures only the requests [default: 5]")
-    parser.add_argument("--calls", type=int, help="shell calls in a session [default: 30, or 12 for slow clients]")
+    parser.add_argument("--calls", type=int, help="timed shell calls in a round [default: 30, or 12 for slow clients]")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write the figures of each round as JSON")
     options = parser.parse_args()
     if options.calls is not None and not 1 <= options.calls <= CALLS_MAX:

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import psutil
 
+COMMAND_HOOK_CLIENTS = ("gemini", "copilot")  # the others start no program of ours for a call
 PARTS = ("server", "undo", "store", "bridge")
 ENDED = "ended"
 """The client's children that have ended: its tools' commands and its hook programs. Linux reports steps of 10 ms."""

@@ -7,14 +7,13 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from benchmarks.agents.real_clients.arms import BEFORE, LIMIT, NOW, WITHOUT
-from benchmarks.agents.real_clients.cpu import ENDED, PARTS
+from benchmarks.agents.real_clients.cpu import COMMAND_HOOK_CLIENTS, ENDED, PARTS
 
 if TYPE_CHECKING:
     from benchmarks.agents.real_clients.session import SessionTimes
 
 ARMS = (WITHOUT, LIMIT, BEFORE, NOW)
 BYTES_PER_TOKEN = 4  # an estimate
-COMMAND_HOOK_CLIENTS = ("gemini", "copilot")  # the others start no program of ours for a call
 TIMES = {"read": "read", "edit": "edit", "shell": "shell call", "start": "session start", "end": "session end"}
 LEGEND = (
     "`without` is the client's own time, and the other columns are added to it: the median of the rounds (lowest to\n"

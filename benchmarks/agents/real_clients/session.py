@@ -1,17 +1,18 @@
-"""Runs one session of a client, times it as its model sees it, and checks that the work was done."""
+"""Runs the sessions of a client, times them as their model sees them, and checks that the work was done."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from random import Random
+from typing import TYPE_CHECKING, Literal
 
-from benchmarks.agents.real_clients.arms import LIMIT
-from benchmarks.agents.real_clients.cpu import read_cpu_ms
-from benchmarks.agents.real_clients.workload import WARM_UP_CALLS, plan_session
+from benchmarks.agents.real_clients.arms import LIMIT, WITHOUT
+from benchmarks.agents.real_clients.cpu import COMMAND_HOOK_CLIENTS, read_cpu_ms
+from benchmarks.agents.real_clients.workload import plan_session
 from tests.clients.agents import shell
 from tests.clients.scripted_apis import ScriptedApi
 
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from benchmarks.agents.real_clients.workload import PlannedCall
     from tests.clients.scripted_apis import Call, Json, Step
 
-SESSION_WITHIN_S = 300
+SESSION_WITHIN_S = 600
 SETTLE_S = 1.1  # work that the server defers, such as the SQL record, belongs to the calls
 FORBIDDEN = "false && rm -rf /home/nobody-here"  # the shell would never reach `rm`
 
@@ -53,6 +54,7 @@ class TimedModel(ScriptedApi):
         self.first_request: Json = {}
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:  # noqa: ARG002
+        """Return the next step. The time for which a reply is held belongs to no call."""
         arrived_ms = _now_ms()
         step = super().next_step(request, [], results)
         self.requests.clear()  # the garbage collector would take ever longer
@@ -63,36 +65,99 @@ class TimedModel(ScriptedApi):
         return step
 
 
-async def time_session(arm: Arm, client: str, round_number: int, calls: int) -> SessionTimes:
-    """Run and check a session with `calls` shell calls."""
-    name = f"{client}-r{round_number}"
-    plan = plan_session(client, arm.repository, name, calls)
-    readings: list[dict[str, float]] = []
+class PacedSession:
+    """A session whose model holds each reply until `step` or `finish` is called."""
 
-    async def read_cpu() -> None:
-        await asyncio.sleep(SETTLE_S if arm.server_pid else 0)
-        readings.append(read_cpu_ms(arm.server_pid, process.pid))
+    def __init__(self, arm: Arm, client: str, plan: list[PlannedCall]) -> None:
+        self.arm = arm
+        self._client = client
+        self._plan = plan
+        self._cpu_ms: dict[str, float] = {}
+        self._states: asyncio.Queue[Literal["waiting", "exited"]] = asyncio.Queue()
+        self._may_reply = asyncio.Semaphore(0)
+        steps: list[Step] = [self._hold_reply]
+        for planned in plan:
+            steps += [planned.call, self._hold_reply]
+        if arm.server_pid:
+            steps.append(shell(client, FORBIDDEN))
+        self._model = TimedModel(steps)
 
-    steps: list[Step] = [each.call for each in plan]
-    steps.insert(WARM_UP_CALLS + calls, read_cpu)
-    steps.insert(WARM_UP_CALLS, read_cpu)
-    if arm.server_pid:
-        steps.append(shell(client, FORBIDDEN))
-    arm.tally.write_bytes(b"")
-    saved_before = await _list_saved_calls(arm)
-    with TimedModel(steps) as model:
-        started_ms = _now_ms()
-        process = await arm.start_client(client, model)
-        await _wait_for_exit(arm, process)
+    async def _hold_reply(self) -> None:
+        self._states.put_nowait("waiting")
+        await self._may_reply.acquire()
+
+    async def _wait_for_request(self) -> None:
+        if await self._states.get() == "exited":
+            await self._exit
+            raise InvalidSession(f"the client has ended early: {self.arm.log.read_text()[-2000:]}")
+
+    async def start(self, cleanup: ExitStack) -> None:
+        """Start the client, and wait for its first request."""
+        self.arm.tally.write_bytes(b"")
+        self._saved_before = await _list_saved_calls(self.arm)
+        cleanup.enter_context(self._model)
+        self._started_ms = _now_ms()
+        self._process = await self.arm.start_client(self._client, self._model)
+        self._exit = asyncio.create_task(_wait_for_exit(self.arm, self._process))
+        self._exit.add_done_callback(lambda _: self._states.put_nowait("exited"))
+        cleanup.callback(self._exit.cancel)
+        await self._wait_for_request()
+
+    async def step(self) -> None:
+        """Let the client make its next call, and wait for the result."""
+        self._may_reply.release()
+        await self._wait_for_request()
+
+    async def measure_cpu(self) -> None:
+        """Make the calls of the kind `cpu` without a pause, so that little idle time is counted."""
+        calls = sum(planned.kind == "cpu" for planned in self._plan)
+        if not calls:
+            return
+        first = read_cpu_ms(self.arm.server_pid, self._process.pid)
+        for _ in range(calls):
+            await self.step()
+        await asyncio.sleep(SETTLE_S if self.arm.server_pid else 0)
+        last = read_cpu_ms(self.arm.server_pid, self._process.pid)
+        self._cpu_ms = {part: (last[part] - first[part]) / calls for part in last}
+
+    async def finish(self) -> SessionTimes:
+        """End the session, and check its work."""
+        self._may_reply.release()
+        await self._exit
         ended_ms = _now_ms()
-    _check_calls(plan, model.results)
-    _check_hooks(arm, plan, model.results, saved=len(await _list_saved_calls(arm) - saved_before))
+        model = self._model
+        saved = await _list_saved_calls(self.arm) - self._saved_before
+        _check_calls(self._plan, model.results)
+        _check_hooks(self.arm, self._plan, model.results, len(saved))
+        wall_ms = {"start": [model.arrived_ms[0] - self._started_ms], "end": [ended_ms - model.answered_ms[-1]]}
+        for planned, sent_ms, returned_ms in zip(self._plan, model.answered_ms, model.arrived_ms[1:], strict=False):
+            wall_ms.setdefault(planned.kind, []).append(returned_ms - sent_ms)
+        return SessionTimes(wall_ms, self._cpu_ms)
 
-    wall_ms = {"start": [model.arrived_ms[0] - started_ms], "end": [ended_ms - model.answered_ms[-1]]}
-    for planned, sent_ms, returned_ms in zip(plan, model.answered_ms, model.arrived_ms[1:], strict=False):
-        wall_ms.setdefault(planned.kind, []).append(round(returned_ms - sent_ms, 2))
-    first, last = readings
-    return SessionTimes(wall_ms, {part: (last[part] - first[part]) / calls for part in last})
+
+async def time_round(arms: list[Arm], client: str, number: int, calls: int) -> dict[str, SessionTimes]:
+    """Run one session in each arm, with `calls` timed shell calls.
+
+    Between two sessions, a machine's speed drifts by more than a hook takes. So the sessions take turns after each
+    call, in random order.
+    """
+    sessions = []
+    for arm in arms:
+        needs_cpu = arm.server_pid or (arm.name == WITHOUT and client in COMMAND_HOOK_CLIENTS)
+        plan = plan_session(client, arm.repository, f"r{number}", calls)
+        timed = [planned for planned in plan if planned.kind != "cpu"]
+        sessions.append(PacedSession(arm, client, plan if needs_cpu else timed))
+    order = Random(number)
+    with ExitStack() as cleanup:
+        for session in sessions:
+            await session.start(cleanup)
+        for _ in timed:
+            for session in order.sample(sessions, len(sessions)):
+                await session.step()
+        await asyncio.sleep(SETTLE_S)
+        for session in sessions:
+            await session.measure_cpu()
+        return {session.arm.name: await session.finish() for session in sessions}
 
 
 async def capture_request(arm: Arm, client: str) -> Json:
@@ -110,7 +175,8 @@ async def capture_unattended_request(arm: Arm, client: str) -> Json:
         async with arm.start_preset(client, model, "--check", "") as work, asyncio.timeout(SESSION_WITHIN_S):
             output, _ = await work.process.communicate()
     if not model.results:
-        raise InvalidSession(f"`claudebench work` has not run the agent: {output.decode()}")
+        server_log = (arm.server.data_dir / "server.log").read_text()[-3000:]
+        raise InvalidSession(f"`claudebench work` has not run the agent ({arm.name}): {output.decode()}\n{server_log}")
     return model.first_request
 
 
@@ -139,9 +205,7 @@ async def _wait_for_exit(arm: Arm, process: asyncio.subprocess.Process) -> None:
 
 
 def _check_calls(plan: list[PlannedCall], results: list[str]) -> None:
-    if len(results) < len(plan):
-        raise InvalidSession(f"the client made {len(results)} of {len(plan)} calls")
-    for planned, result in zip(plan, results, strict=False):
+    for planned, result in zip(plan, results[: len(plan)], strict=True):
         if planned.proof not in (planned.edited.read_text() if planned.edited else result):
             raise InvalidSession(f"the call {planned.call} has not run: {result}")
 

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
-from itertools import cycle, islice
+from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
 from tests.clients.agents import shell
 from tests.support.git import git
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
     from tests.clients.scripted_apis import Call
 
-Kind = Literal["warm-up", "shell", "read", "edit"]
+Kind = Literal["warm-up", "shell", "read", "edit", "cpu"]
 FILE_BYTES = range(300, 4000)
 NOTES = "benchmark-notes.txt"
 WARM_UP_CALLS = 3
@@ -43,25 +44,26 @@ class PlannedCall:
 
 
 def plan_session(client: str, repository: Path, session: str, calls: int) -> list[PlannedCall]:
-    """Prepare the checkout, and return `calls` shell calls and half as many reads and edits."""
+    """Prepare the checkout, and return `calls` shell calls, a third as many reads and edits, and the CPU's calls."""
     git(repository, "checkout", "--", ".")
     (repository / NOTES).write_text("notes\n")
     (repository / "benchmark-check.sh").write_text(CHECK_SCRIPT)
-    files = _choose_files(repository, max(calls // 2, 1))
-    plan = []
-    for number, file in enumerate(islice(cycle(files), WARM_UP_CALLS + calls)):
-        tag = f"{session}-{number}"
-        template = COMMANDS[number % len(COMMANDS)]
-        line = template.format(file=shlex.quote(str(file.relative_to(repository))), notes=NOTES, tag=tag)
-        kind: Kind = "warm-up" if number < WARM_UP_CALLS else "shell"
-        plan.append(PlannedCall(kind, shell(client, line), f"ran-{tag}", changes_files="{notes}" in template))
+    files = _choose_files(repository, max(calls // 3, 1))
+
+    def plan_commands(kind: Kind, count: int) -> Iterator[PlannedCall]:
+        for number, file, template in zip(range(count), cycle(files), cycle(COMMANDS)):
+            tag = f"{session}-{kind}-{number}"
+            line = template.format(file=shlex.quote(str(file.relative_to(repository))), notes=NOTES, tag=tag)
+            yield PlannedCall(kind, shell(client, line), f"ran-{tag}", changes_files="{notes}" in template)
+
+    plan = [*plan_commands("warm-up", WARM_UP_CALLS), *plan_commands("shell", calls)]
     for number, file in enumerate(files):
         old = f"# draft {session}-{number}"
         new = f"# final {session}-{number}"
         file.write_bytes(f"{old}\n".encode() + file.read_bytes())
         plan.append(PlannedCall("read", _read(client, file), old))
         plan.append(PlannedCall("edit", _edit(client, file, old, new), new, changes_files=True, edited=file))
-    return plan
+    return [*plan, *plan_commands("cpu", calls)]
 
 
 def _choose_files(repository: Path, count: int) -> list[Path]:
