@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import IPv4Network, IPv6Network, ip_address
 from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
@@ -62,6 +62,9 @@ class AccessControl:
         self._policy = AccessPolicy(app.settings, self._read_tokens, TaskTokens(app.signing_key))
         self._browser_sessions = BrowserSessions(self._session_secret, self._is_signed_in)
         self._proxies = read_networks(app.settings.trusted_proxies)
+        # A mesh's sidecar adds no header, so only its address identifies it. Without the `token` setting, the user's
+        # own programs on that address have no token to send, and must stay local.
+        self._sidecars = self._proxies if app.settings.token else []
         self._tokens_read_s = monotonic()
         # Both dicts identify a connection by its `closed` future.
         # The last request with a credential on each connection, with its path and identity.
@@ -79,6 +82,7 @@ class AccessControl:
         """
         if not self._policy.members and self._app.ready:
             self._policy.members = self._app.services[Members]
+        peer_address = request.address
         is_shared = self._policy.members and self._policy.members.hosts
         proxies = self._proxies
         if is_shared and not proxies:
@@ -91,6 +95,10 @@ class AccessControl:
                 client = ip_address(forwarded.decode().split(",")[-1].strip())
                 if not client.is_loopback and any(ip_address(request.address) in network for network in proxies):
                     request.address = str(client)
+        if self._sidecars and _is_local_proxy(peer_address, self._sidecars):
+            request.peer_user = None  # the sidecar's user is not the caller's
+            if request.address == peer_address:
+                request.address = f"proxy@{peer_address}"  # paths from a loopback address are resolved on this disk
         try:
             request.headers = self._policy.check_headers(request.header_list)
         except Refused as error:
@@ -284,6 +292,14 @@ class AccessControl:
         """Return the key that signs a user's browser sessions. A new token ends them."""
         self._read_tokens()
         return self._app.signing_key(name)
+
+
+def _is_local_proxy(address: str, proxies: list[IPv4Network | IPv6Network]) -> bool:
+    try:
+        peer = ip_address(address)
+    except ValueError:
+        return False
+    return peer.is_loopback and any(peer in network for network in proxies)
 
 
 def _direct_user(request: HttpRequest) -> int | None:
