@@ -79,7 +79,7 @@ def _handle_event(arguments: list[str]) -> int:
         try:
             return forward()
         except (OSError, ValueError) as error:
-            return _handle_failure(agent, event, url, options.get("--data-dir", ""), retry=forward, error=error)
+            return _handle_failure(agent, event, url, options, retry=forward, error=error)
     except Exception as error:  # noqa: BLE001 - Gemini runs the call after every exit code but BLOCKED
         return _deny(agent, f"ClaudeBench cannot check this call ({error}); run: claudebench doctor")
 
@@ -129,14 +129,14 @@ def _can_ask_query(agent: str, pids: str, event: bytes) -> str:
 
 
 def _handle_failure(
-    agent: str, event: bytes, url: str, data_dir: str, *, retry: Callable[[], int], error: Exception
+    agent: str, event: bytes, url: str, options: dict[str, str], *, retry: Callable[[], int], error: Exception
 ) -> int:
     """Handle an event that could not be sent: start the server and `retry`, or decide locally. Return the exit code."""
     from claudebench.agents.programs import outage, server_start  # noqa: PLC0415 - not needed while the server runs
 
     fields = _decode_or_empty(event)
     name = fields.get("hook_event_name")
-    starter = server_start.ServerStarter(data_dir)
+    starter = server_start.ServerStarter(options.get("--data-dir", ""))
     is_too_large = len(event) > EVENT_BYTES_MAX
     if is_too_large and name in outage.CALL_EVENTS and not outage.is_reading(agent, fields):
         return _deny(agent, outage.TOO_LARGE)
@@ -158,7 +158,9 @@ def _handle_failure(
                 return retry()
             except (OSError, ValueError):
                 pass
-    fallback = outage.Outage(starter, url, CUT_OFF if error.args == (CUT_OFF,) else problem)
+    if error.args == (CUT_OFF,) or starter.is_cut_off(url, options.get("--token-file", ""), error):
+        problem = CUT_OFF
+    fallback = outage.Outage(starter, url, problem)
     if reason := fallback.denial(agent, fields):
         return _deny(agent, reason)
     sys.stdout.buffer.write(encode(fallback.reply(agent, fields)))

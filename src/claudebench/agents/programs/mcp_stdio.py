@@ -174,7 +174,11 @@ class StdioServer:
                 return post(*request, begin_wait=begin_wait, kept=self._hook_connections if is_hook else None)
             except OSError as error:  # a hook can be repeated after a crash, but a tool may have taken effect
                 is_repeatable = isinstance(error, ConnectionRefusedError) or is_hook
-                if not is_repeatable or not self._starter.may_help(error) or self._is_cancelled(request_id):
+                if not is_repeatable or self._is_cancelled(request_id):
+                    raise
+                if self._starter.is_cut_off(self._url, self._token_file, error):
+                    raise _ServerAway(CUT_OFF) from None
+                if not self._starter.may_help(error):
                     raise
                 if problem := self._starter.ensure_running(self._url):
                     raise _ServerAway(problem) from None

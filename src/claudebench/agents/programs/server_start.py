@@ -22,7 +22,7 @@ import os
 import sys
 from time import sleep, time
 
-from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, is_local
+from claudebench.agents.programs.light_http import INCOMPLETE, SANDBOX_VARIABLE, is_local
 from claudebench.agents.programs.light_json import decode, encode
 from claudebench.machine.data_dir import default_data_dir
 
@@ -232,6 +232,13 @@ class ServerStarter:
     def last_failure(self) -> str:
         """Return why the last automatic start failed, or ''."""
         return str(self._state().get("failure", ""))
+
+    def is_cut_off(self, url: str, token_file: str, error: Exception) -> bool:
+        """Whether a sidecar or tunnel closed the connection. Unlike an HTTP proxy, it cannot send the status 502."""
+        is_closed = isinstance(error, ConnectionResetError) or error.args == (INCOMPLETE,)
+        if not is_closed or SANDBOX_VARIABLE in os.environ:
+            return False
+        return bool(token_file) and is_local(url) and not self.serves(url)
 
     def may_help(self, error: Exception) -> bool:
         """Whether `ensure_running` and a retry can fix a request that failed with `error`."""
