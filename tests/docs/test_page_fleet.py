@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "fleet.md").read_text()
 COMMAND = re.compile(r"^(?:.*\| `)?claudebench ((?!up|drill|init|stop|open).*?)(?:` \|)?$", re.MULTILINE)
+MESH_SECTION = re.compile(r"## Run in a service mesh.*?\n(?=## )", re.DOTALL)  # tests/fleet runs its commands
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
@@ -28,7 +29,7 @@ async def test_the_commands_of_the_page_run(shared: Server, tmp_path: Path) -> N
     """Each printed command succeeds, in the order of the page."""
     variables = {"CLAUDEBENCH_URL": shared.url, "CLAUDEBENCH_WORKSPACE": uuid4().hex}
     await run_command(tmp_path, "task", "create", "so that the workspace exists", environment=variables)
-    commands = [shlex.split(command) for command in COMMAND.findall(PAGE)]
+    commands = [shlex.split(command) for command in COMMAND.findall(MESH_SECTION.sub("", PAGE))]
     assert len(commands) == 5
     for words in commands:
         result = await run_command(tmp_path, *words, environment=variables)
