@@ -208,3 +208,14 @@ async def test_a_crash_in_a_group_affects_only_its_call(ledger: Ledger) -> None:
 
     assert [type(reply) for reply in replies] == [list, Internal, list, Internal]
     await ledger.check()
+
+
+async def test_an_argument_that_cannot_be_sent_affects_only_its_call(ledger: Ledger) -> None:
+    """The calls around one with a lone surrogate succeed, and each later call still gets its own reply."""
+    await create_until_fcall(ledger)
+    *settings, task = ledger.tasks.creation_arguments(task_to_create(TaskCreateRequest(text="a task")))
+    calls = [ledger.connection.change(CREATE, ledger.origin(), *settings, each) for each in (task, "\ud800", task)]
+
+    replies = await asyncio.gather(*calls, ledger.connection.command("PING"), return_exceptions=True)
+
+    assert [type(reply) for reply in replies] == [list, UnicodeEncodeError, list, bytes]

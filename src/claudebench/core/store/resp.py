@@ -8,7 +8,6 @@ import re
 import secrets
 from collections import deque
 from contextlib import suppress
-from itertools import chain
 from time import monotonic, perf_counter_ns
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -114,25 +113,27 @@ class PendingCall(msgspec.Struct, eq=False):
 
 
 class CallGroup(msgspec.Struct):
-    """Consecutive unsent calls of one Redis function. `start` is the first one's position in the write buffer."""
+    """Consecutive unsent calls of one Redis function."""
 
     function: str
-    start: int
     calls: list[PendingCall]
 
-    def accepts(self, function: str, position: int, arguments: CommandArguments) -> bool:
-        """Return whether a call follows the group directly, and has its workspace, injected time and arity."""
-        size = len(self.calls)
-        if function != self.function or position != self.start + size or size == GROUP_CALLS_MAX:
+    def accepts(self, function: str, arguments: CommandArguments) -> bool:
+        """Return whether a call has the group's function, workspace, injected time and arity."""
+        if function != self.function or len(self.calls) == GROUP_CALLS_MAX:
             return False
         first = self.calls[0].eval_arguments
         return arguments[:3] == first[:3] and len(arguments) == len(first)
 
     def pack(self) -> bytes:
         """Return the one command that runs all calls."""
-        keys = [call.eval_arguments[1] for call in self.calls]
-        arguments = chain.from_iterable([call.eval_arguments[2:] for call in self.calls])
-        return _pack(("FCALL", self.function, len(keys), *keys, *arguments))
+        size = len(self.calls)
+        key = self.calls[0].eval_arguments[1]
+        command: list[Argument] = ["FCALL", self.function, size]
+        command += [key] * size
+        for call in self.calls:
+            command += call.eval_arguments[2:]
+        return _pack(tuple(command))
 
 
 class StoreSocket(asyncio.Protocol):
@@ -189,8 +190,8 @@ class RespProtocol(StoreSocket):
         self._last_reply_ns = 0
         self._silent_since_ns = 0  # set while the first replies after a silence are read
         self._silent_until_ns = perf_counter_ns()  # the end of the last silence; being disconnected counts as one
-        self._buffer: list[bytes] = []
-        self._groups: list[CallGroup] = []  # of the calls in the buffer
+        self._buffer: list[bytes | CallGroup] = []
+        self._unsent = 0  # the number of calls in the buffer, which are the newest ones
         self._sent_scripts: set[str] = set()  # their hashes
         self._functions: dict[ScriptText, str] = {}  # the names of those that are loaded
         self._loads: dict[ScriptText, asyncio.Task[None]] = {}  # also failed ones, which are not tried again
@@ -228,7 +229,7 @@ class RespProtocol(StoreSocket):
         no call waits for it, and calls keep their order.
         """
         if name := self._functions.get(script):
-            return self.send(("FCALL", name, *arguments), script, arguments, span_id)
+            return self._call_function(name, script, arguments, span_id)
         if script.function and script not in self._loads:
             self._loads[script] = self.loop.create_task(self._load_function(script, script.function))
         if script.sha in self._sent_scripts:
@@ -261,21 +262,37 @@ class RespProtocol(StoreSocket):
         span_id: int = 0,
     ) -> asyncio.Future[Any]:
         """Queue a command. The queue is written at the end of this turn of the event loop, or when it is long."""
-        packed = _pack(command)  # may raise, so it comes before the call is queued
+        self._buffer.append(_pack(command))  # may raise, so it comes before the call is queued
+        call = self._add_call(script, eval_arguments, span_id)
+        self._schedule_write()
+        return call.future
+
+    def _call_function(
+        self, function: str, script: ScriptText, arguments: CommandArguments, span_id: int
+    ) -> asyncio.Future[Any]:
+        """Queue a call of a Redis function, if possible in the group of the previous call."""
+        call = self._add_call(script, arguments, span_id)
+        last = self._buffer[-1] if self._buffer else None
+        if isinstance(last, CallGroup) and last.accepts(function, arguments):
+            last.calls.append(call)
+        else:
+            self._buffer.append(CallGroup(function, [call]))
+        self._schedule_write()
+        return call.future
+
+    def _add_call(self, script: ScriptText | None, eval_arguments: CommandArguments, span_id: int) -> PendingCall:
         span = begin_span("script", script.title, span_id) if script else NO_SPAN
         call = PendingCall(
             self.loop.create_future(), perf_counter_ns(), script, eval_arguments, span, self._running_clock.at_tick_s
         )
-        if script and command[0] == "FCALL":
-            function = str(command[1])
-            if self._groups and self._groups[-1].accepts(function, len(self._buffer), eval_arguments):
-                self._groups[-1].calls.append(call)
-            else:
-                self._groups.append(CallGroup(function, len(self._buffer), [call]))
         self.calls.append(call)
-        self._buffer.append(packed)
-        # Each write wakes the store, so the queue grows while the store has more commands than it.
-        if len(self._buffer) >= FLUSH_COMMANDS and 2 * len(self._buffer) >= len(self.calls):
+        self._unsent += 1
+        return call
+
+    def _schedule_write(self) -> None:
+        """Write the buffer now if it is long, and in any case at the end of this turn of the event loop."""
+        # Each write wakes the store, so the buffer may grow to the number of calls that the store already has.
+        if self._unsent >= FLUSH_COMMANDS and 2 * self._unsent >= len(self.calls):
             self._write()
         if not self._flush_due:
             self._flush_due = True
@@ -283,7 +300,6 @@ class RespProtocol(StoreSocket):
             if self._timeout_handle is None:
                 self._running_clock.resume()
                 self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
-        return call.future
 
     def pause_writing(self) -> None:
         self._writable = False
@@ -322,15 +338,25 @@ class RespProtocol(StoreSocket):
 
     def _write(self) -> None:
         if self._buffer and self._writable and self._transport and not self._transport.is_closing():
-            while self._groups:
-                group = self._groups.pop()  # the last first, so that the others keep their positions
-                size = len(group.calls)
-                if size > 1:
-                    group.calls[0].group_size = size
-                    self._buffer[group.start : group.start + size] = [group.pack()]
-            data = b"".join(self._buffer)
+            data = b"".join([self._pack_group(item) if isinstance(item, CallGroup) else item for item in self._buffer])
             self._buffer.clear()
+            self._unsent = 0
             self._transport.write(data)
+
+    def _pack_group(self, group: CallGroup) -> bytes:
+        """Return the command for a group. A call with an argument that cannot be encoded fails, and the others run."""
+        first = group.calls[0]
+        try:
+            packed = group.pack()
+        except (TypeError, ValueError) as error:
+            if len(group.calls) > 1:
+                return b"".join([self._pack_group(CallGroup(group.function, [call])) for call in group.calls])
+            self.calls.remove(first)
+            first.span.end(Internal.code)
+            _fail(first, error)
+            return b""
+        first.group_size = len(group.calls)
+        return packed
 
     def _settle_group(self, size: int, reply: Any, now: int) -> None:
         """Complete the oldest calls, which were sent as a group. An error of the whole command is that of each call."""
@@ -378,6 +404,7 @@ class RespProtocol(StoreSocket):
         else:
             return False
         self.calls.append(call)
+        self._unsent += 1
         self._buffer.append(_pack((command, script.text, *call.eval_arguments)))
         self._flush()
         return True
@@ -407,8 +434,7 @@ class RespProtocol(StoreSocket):
             self._timeout_handle.cancel()
         for load in self._loads.values():
             load.cancel()
-        unsent = len(self._buffer)  # the buffer has one entry for each of the newest calls
-        sent = len(self.calls) - unsent
+        sent = len(self.calls) - self._unsent
         for index, call in enumerate(self.calls):
             outcome: Outcome = "unknown" if index < sent else "not_done"
             message = "the connection to the store was lost"
@@ -417,7 +443,7 @@ class RespProtocol(StoreSocket):
             call.span.end(Unavailable.code)
             _fail(call, Unavailable(message, outcome=outcome, retryAfterMs=RETRY_AFTER_MS, reason="store"))
         self.calls.clear()
-        self._groups.clear()
+        self._unsent = 0
         self._buffer.clear()
         super()._close()
 
@@ -428,7 +454,7 @@ def _loaded_at(library: list[Any]) -> bytes:
     return function[function.index(b"description") + 1] or b""
 
 
-def _fail(call: PendingCall, error: ClaudeBenchError) -> None:
+def _fail(call: PendingCall, error: Exception) -> None:
     if not call.future.done():
         call.future.set_exception(error)
 
