@@ -58,6 +58,13 @@ async def test_only_live_workers_are_voters(ledger: Ledger, decisions: Decisions
 
 
 @BOTH_ENGINES
+async def test_a_repeated_voter_counts_once(ledger: Ledger, decisions: Decisions) -> None:
+    """Listing a voter twice does not raise the majority."""
+    assert (await cast(ledger, decisions, "d", electorate="babb")).voters == 2
+    assert (await cast(ledger, decisions, "d", "b")).state == "decided"
+
+
+@BOTH_ENGINES
 async def test_only_open_votes_are_listed(ledger: Ledger, decisions: Decisions) -> None:
     """A vote is in the list until it is decided or its deadline has passed. The next one to expire is the first."""
     votes = decisions.votes
