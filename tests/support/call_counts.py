@@ -67,7 +67,6 @@ class CallCounter:
 
 def plant() -> None:
     """At each SIGUSR1, print the calls of the event loop since the previous one, as a line of JSON."""
-    from claudebench.core.store import connection
     from claudebench.core.telemetry import tracing
     from claudebench.server.app import App
 
@@ -90,5 +89,4 @@ def plant() -> None:
     # As under load, a request has no detailed trace.
     patch.setattr(tracing, "DETAILED_AT_ONCE", 0)
     patch.setattr(tracing, "DETAILED_EVERY_NS", 3600 * 10**9)
-    patch.setattr(connection, "PREPARE_EVERY_S", 3600)  # this loop would run during each operation of the first seconds
     patch.setattr("claudebench.server.run.App", partial(App, given_ms=partial(str, time_ns() // 1_000_000)))

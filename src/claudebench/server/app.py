@@ -6,7 +6,7 @@ import asyncio
 import secrets
 from collections import Counter
 from contextlib import AsyncExitStack, nullcontext, suppress
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
@@ -52,6 +52,7 @@ from claudebench.domains.tasks.schedulers import Schedulers
 from claudebench.domains.tasks.stalled_queues import StalledQueues
 from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError, Unauthorized
+from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.guard.secrets.copies import mask_copy
 from claudebench.machine.build import PACKAGE, running_build
 from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
@@ -255,7 +256,8 @@ class App:
     ) -> None:
         """Start the store, the services and their background loops. Each registers its cleanup with `closing`."""
         settings = self.settings
-        await store.start(SCRIPTS, closing)
+        await store.start(SCRIPTS, closing, while_loading=_read_package_files)
+        _read_package_files()  # if the store was already running
         await _load_app_scripts(store, apps)
         self._compose(store, apps)
         await self.services[ConsensusEngine].start(may_switch=bool(settings.consensus))
@@ -374,9 +376,16 @@ class App:
                 "store": self.maintenance.watch_store,
                 "maintenance": self.maintenance.run,
                 "backlog": self.backlog.run,
-                "scripts": self.store.connection.prepare_scripts,
             }
         )
+
+
+@cache
+def _read_package_files() -> None:
+    """Read the guard's rules and the scripts' parts, which needs no store."""
+    builtin_rules()
+    for script in SCRIPTS:
+        script.read_parts()
 
 
 async def _load_app_scripts(store: ServerStore, apps: LoadedApps) -> None:

@@ -27,7 +27,7 @@ from claudebench.guard.secrets.redaction import OWN_TOKENS
 from claudebench.server.transports.access_policy import TOKEN_FILES, ServerTokens
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from contextlib import AsyncExitStack
 
     from claudebench.core.cluster.servers import Servers
@@ -75,13 +75,17 @@ class ServerStore:
         self._embedded: EmbeddedStore | None = None
         self.reserve = DiskReserve(data_dir.path)
 
-    async def start(self, scripts: Sequence[LuaScript], closing: AsyncExitStack) -> None:
+    async def start(
+        self, scripts: Sequence[LuaScript], closing: AsyncExitStack, while_loading: Callable[[], object] = bool
+    ) -> None:
         """Start or connect to the store and migrate old data. `closing` undoes everything.
+
+        `while_loading` is called while a new embedded store loads its data.
 
         Raises:
             ClaudeBenchError: the store cannot be started or reached, or its data is newer than this server.
         """
-        address = await self._address(closing)
+        address = await self._address(closing, while_loading)
         if self._settings.redis_url:
             await self._check_requirements(create_connection(address, scripts))
         timeouts = self._settings.timeouts
@@ -157,7 +161,7 @@ class ServerStore:
             leftover.unlink(missing_ok=True)
         return witness
 
-    async def _address(self, closing: AsyncExitStack) -> StoreAddress:
+    async def _address(self, closing: AsyncExitStack, while_loading: Callable[[], object]) -> StoreAddress:
         """Return the store's address. If this process owns the embedded store, start it first."""
         settings = self._settings
         if settings.redis_url:
@@ -167,6 +171,7 @@ class ServerStore:
         if settings.confirm_replicas:
             raise SettingsError("--confirm-replicas needs --redis-url; the embedded store has no replicas")
         store = EmbeddedStore(self._data_dir, durability=settings.durability, max_memory=settings.max_memory)
+        store.while_loading = while_loading
         await store.start()
         closing.push_async_callback(store.stop)
         self._embedded = store

@@ -120,11 +120,11 @@ def _start_in_background(settings: Settings, options: dict[str, str], *, json: b
 
 
 def _import_structlog() -> None:
-    """Import structlog without rich, which its development renderer would load: 80 ms of CPU."""
-    is_loaded = "rich" in sys.modules
-    if not is_loaded:
-        sys.modules["rich"] = None  # type: ignore[assignment]  # makes `import rich` raise ImportError
+    """Import structlog without the optional packages that it would load: 80 ms of CPU and several megabytes."""
+    hidden = {"colorama", "greenlet", "rich"} - sys.modules.keys()
+    for name in hidden:
+        sys.modules[name] = None  # type: ignore[assignment]  # makes its import raise ImportError
     import structlog  # noqa: F401 - the import is the purpose
 
-    if not is_loaded:
-        del sys.modules["rich"]
+    for name in hidden:
+        del sys.modules[name]

@@ -5,7 +5,7 @@ The tables of a domain are in its `projection.py` or `tables.py`. `migrations/ve
 
 from __future__ import annotations
 
-from sqlalchemy import BigInteger, Boolean, Column, Index, Integer, MetaData, Table, Text, text
+from sqlalchemy import BigInteger, Boolean, Column, Connection, Index, Integer, MetaData, Table, Text, event, text
 
 METADATA = MetaData()
 
@@ -26,12 +26,7 @@ EVENT_ROWS = Table(
 )
 # A query uses the index only if it has this very condition, without parameters.
 IS_TASK_EVENT = text("substr(type, 1, 5) = 'task.'")
-Index(
-    "events_by_task",
-    *EVENT_ROWS.c["workspace", "subject", "ms", "seq"],
-    sqlite_where=IS_TASK_EVENT,
-    postgresql_where=IS_TASK_EVENT,
-)
+_EVENTS_BY_TASK = Index("events_by_task", *EVENT_ROWS.c["workspace", "subject", "ms", "seq"])
 POSITION = Table(
     "position",
     METADATA,
@@ -65,3 +60,9 @@ AUDIT = Table(
     *(Column(name, Text, nullable=False, server_default="") for name in ("member", "machine", "address")),
     sqlite_with_rowid=False,
 )
+
+
+@event.listens_for(EVENT_ROWS, "before_create")
+def _make_index_partial(_table: Table, connection: Connection, **_options: object) -> None:
+    # The index's option `postgresql_where` would import that dialect into every server, which takes 2 MB.
+    _EVENTS_BY_TASK.dialect_options[connection.dialect.name]["where"] = IS_TASK_EVENT

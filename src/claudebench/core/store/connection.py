@@ -56,7 +56,6 @@ log = logging.getLogger("claudebench.core.store")
 
 MIN_VERSION: Final = (7, 0)
 AWAY_AFTER_CHECKS: Final = 20  # at least a second, which is enough for an fsync or a busy core
-PREPARE_EVERY_S: Final = 0.01  # the pause between two scripts; assembling one takes 1 ms
 CONNECT_ERRORS: Final = (OSError, ClaudeBenchError, hiredis.HiredisError, TimeoutError)
 _CAN_WRITE: Final = "#!lua flags=allow-oom\nreturn 1"  # the store refuses it wherever it would refuse a write
 
@@ -322,12 +321,6 @@ class Connection:
                 except Internal as error:
                     raise ScriptError(f"{script.title}: {error.__cause__}") from None
         self.scripts += tuple(scripts)
-
-    async def prepare_scripts(self) -> None:
-        """Assemble the texts of all scripts in advance, pausing in between, so that no call has to wait for this."""
-        for script in self.scripts:
-            assert script.texts  # reading the property assembles and caches them
-            await asyncio.sleep(PREPARE_EVERY_S)
 
     def command(self, *command: Argument) -> asyncio.Future[Any]:
         """Send a command of the store, such as INFO."""

@@ -233,7 +233,7 @@ class ScriptText:
 class LuaScript:
     """A checked Lua script. Its texts include all its parts, and are made when they are needed first.
 
-    A server runs few scripts while it starts. To make all texts would take a tenth of that time.
+    Most servers run only a few of the scripts. One text takes a millisecond, and all of them take several megabytes.
     """
 
     is_confirmed = True
@@ -291,6 +291,11 @@ class LuaScript:
         self.latency = Histogram()
         if "Returns" not in source.text:
             raise ScriptError(f"{source.name}.lua needs a header line that starts with Returns")
+
+    def read_parts(self) -> None:
+        """Read the files of all parts now, because an update of the package may replace them before the first call."""
+        for name in (*self._source.header_words("uses"), "once"):
+            _read_with_dependencies(name, self._own_parts)
 
     @cached_property
     def plain(self) -> ScriptText:
@@ -364,6 +369,13 @@ def _find_part(name: str, own_parts: str) -> tuple[LuaSource, str]:
         if part := _read_part(folder, name):
             return part, folder
     raise ScriptError(f"the part {name} is neither in {own_parts} nor among the shared parts of core")
+
+
+@cache
+def _read_with_dependencies(name: str, own_parts: str) -> None:
+    part, folder = _find_part(name, own_parts)
+    for dependency in (*part.header_words("needs"), *part.header_words("uses")):
+        _read_with_dependencies(dependency, folder)
 
 
 def _defined_names(line: str) -> list[str]:

@@ -71,6 +71,7 @@ class EmbeddedStore:
         self.socket_path = data_dir.path / "store.sock"
         self.pid = 0
         self.restarts = 0
+        self.while_loading: Callable[[], object] = bool  # work for the time in which a new process loads its data
         self._engine = engine
         self._running_engine = engine
         self._process: asyncio.subprocess.Process | None = None  # the store, if this server started it
@@ -234,6 +235,7 @@ class EmbeddedStore:
         self.pid = self._process.pid
         self._running_engine = engine
         self.data_dir.set_store_process(self.pid)
+        self.while_loading()
         await self._wait_until_ready()
         self.data_dir.save_engine(engine)
         logger.info("store %d (%s) is ready on %s", self.pid, engine, self.socket_path)
