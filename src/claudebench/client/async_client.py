@@ -109,7 +109,8 @@ class AsyncClient(AsyncClientCommands, BaseClient):
             attempts = calls.Attempts(limit_s, is_repeatable=has_keys, retries=self._retries)
             batch = calls.CallBatch(requests, attempts, has_keys=has_keys)
             while batch.unsent:
-                await asyncio.sleep(batch.delay_s)
+                if batch.delay_s:
+                    await asyncio.sleep(batch.delay_s)
                 try:
                     await self._send(batch.encode(), batch.read, attempts)
                 except ClaudeBenchError as error:

@@ -82,7 +82,8 @@ def encode_call(method: str, params: Mapping[str, Any], metadata: Mapping[str, A
         TypeError: a parameter cannot be converted to JSON.
     """
     request = {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
-    if traceparent := current_traceparent():
+    has_trace = metadata and "traceparent" in metadata
+    if not has_trace and (traceparent := current_traceparent()):
         metadata = {"traceparent": traceparent, **(metadata or {})}
     if metadata:
         request["metadata"] = metadata

@@ -39,26 +39,43 @@ class SharedRequest:
         self.timeout_s = timeout_s
         self.is_open = True  # whether calls can still join, which ends when the batch is sent
         self._bodies: list[bytes] = []
-        self._waiting_calls = 0
+        self._responses: list[asyncio.Future[Response | None]] = []
         self._send_task = asyncio.Task(self._send(exchange, until_s))  # an eager task factory would send it empty
+        self._send_task.add_done_callback(self._distribute)
 
     async def join(self, body: bytes) -> Response | None:
         """Add a call to the batch and return its response, or None if it was not run and must be sent alone.
 
         Cancelling one call does not affect the others. The request is cancelled when no call waits for it any more.
         """
-        position = len(self._bodies)
+        response: asyncio.Future[Response | None] = self._send_task.get_loop().create_future()
         self._bodies.append(body)
-        self._waiting_calls += 1
+        self._responses.append(response)
         try:
-            responses = await asyncio.shield(self._send_task)
-        except ClaudeBenchError as error:
-            raise copy(error) from None  # each call needs its own copy, because its retry logic modifies the error
-        finally:
-            self._waiting_calls -= 1
-            if not self._waiting_calls:
+            return await response
+        except asyncio.CancelledError:
+            if all(each.done() for each in self._responses):
+                self.is_open = False
                 self._send_task.cancel()
-        return responses[position] if responses else None
+            raise
+
+    def _distribute(self, send_task: asyncio.Task[list[Response] | None]) -> None:
+        """Pass the outcome of the request to the calls that still wait for it."""
+        if send_task.cancelled():
+            for response in self._responses:
+                response.cancel()
+            return
+        error = send_task.exception()
+        results = None if error else send_task.result()
+        for position, response in enumerate(self._responses):
+            if response.done():
+                continue
+            if isinstance(error, ClaudeBenchError):
+                response.set_exception(copy(error))  # a copy for each call, whose retry logic modifies it
+            elif error:
+                response.set_exception(error)
+            else:
+                response.set_result(results[position] if results else None)
 
     async def _send(self, exchange: Exchange, until_s: float) -> list[Response] | None:
         """Send the batch. Return one response for each call, or None if the calls must be sent separately."""

@@ -261,6 +261,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._options: TaskOptions = {}
         self._needs_process = process
         self._signature = inspect.signature(function, **KEEP_UNDEFINED_NAMES)
+        self._checked_shape: tuple[int | str, ...] = ()  # the last valid call's number of arguments, and its keywords
         self._has_warned = False  # whether it was logged that tasks wait for a newer worker
         original = _find_original(function)
         if problem := _find_problem(original, list(self._signature.parameters.values()), process=process):
@@ -416,10 +417,13 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         # A keyword is an option only if the function has no parameter of that name.
         for name in FIELDS.keys() & (arguments.keys() - self._parameter_types.keys()):
             options[name] = arguments.pop(name)
-        try:
-            self._signature.bind(None, *args, **arguments)  # None stands in for the job
-        except TypeError as error:
-            raise TypeError(f"{self.type}({', '.join(self._parameter_types)}): {error}") from None
+        call_shape = (len(args), *arguments)
+        if call_shape != self._checked_shape:  # `bind` is slow, and ignores the values
+            try:
+                self._signature.bind(None, *args, **arguments)  # None stands in for the job
+            except TypeError as error:
+                raise TypeError(f"{self.type}({', '.join(self._parameter_types)}): {error}") from None
+            self._checked_shape = call_shape
         shown = []
         encoded = {}
         named_arguments = dict(zip(self._parameter_types, args, strict=False)) | arguments
