@@ -61,6 +61,12 @@ async def test_the_store_accepts_every_function(connection: Connection) -> None:
         assert [each for each in functions if each.name.startswith(function.family)] == [function]
 
 
+async def test_every_script_has_room_for_more_variables(connection: Connection) -> None:
+    """Each text compiles with ten more local variables, so a small change to a shared part cannot break it."""
+    for text in (text for script in SCRIPTS for text in script.texts):
+        await connection.command("SCRIPT", "LOAD", text.text.replace("local K =", "local _ " * 10 + "local K =", 1))
+
+
 async def test_a_call_sees_nothing_of_the_one_before(connection: Connection) -> None:
     """Each kind of variable has its first value again, also after a call that changed it and then failed."""
     lines = ["local LIMIT, NAME = 1, 'a' -- constants", "local unset, too", "local seen = {}", "local late\ndo\nend"]

@@ -5,6 +5,7 @@
 -- Needs the arguments `actor` and `meta`.
 local EVENTS_MAX = 2000000
 local CUT_SHARE = 2000 -- a log that is too long is cut to 1/CUT_SHARE below its limit
+local GROUP_EVENTS_MAX = 100000 -- more than a group of calls appends
 local ZERO = 48 -- the byte of `0`
 local LARGE_BYTES = 4096 -- evmeta counts the bytes of larger payloads, so that trim.lua can limit them
 
@@ -20,11 +21,12 @@ local function emit(type, subject, payload, ...)
     redis.pcall('PUBLISH', k_live, cmsgpack.pack({position, 'type', type, 'subject', subject, 'actor', actor,
       'at', string.format('%d', now_ms), 'payload', payload, 'meta', meta, ...}))
   end
-  if string.byte(position, -1) ~= ZERO then return position end
+  if shared.is_log_short or string.byte(position, -1) ~= ZERO then return position end
   local test_max = redis.call('HGET', k_evmeta, 'max')
   local length = redis.call('XLEN', k_ev)
   local is_test = test_max and redis.call('HEXISTS', k_meta, 'test') == 1
   local max_length = is_test and tonumber(test_max) or EVENTS_MAX
+  shared.is_log_short = length + GROUP_EVENTS_MAX < max_length
   if length > max_length then
     local new_length = max_length - math.floor(max_length / CUT_SHARE)
     -- Trim in two steps, to record the position of the last removed event.
