@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.origin import Origin
 
 APPEND = LuaScript(__package__, "append")
-APPEND_ONCE = LuaScript(__package__, "append_once", is_routine=True)
+APPEND_ONCE = LuaScript(__package__, "append_once", is_frequent=True, is_routine=True)
 PAGE = LuaScript(__package__, "page")
 SEARCH = LuaScript(__package__, "search")
 POSITION = LuaScript(__package__, "position")
