@@ -202,7 +202,7 @@ async def count_tool_calls(folder: Path) -> dict[str, Counter[str]]:
 async def test_counts_do_not_grow(
     tmp_path: Path, pytestconfig: pytest.Config, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No count of `task.create`, a batch, a report, a vote, a tool call or a worker's task is 5 % above the recorded one."""
+    """No count of a frequent operation is 5 % above the recorded one."""
     # What other tests of this process may have left, and what would give the worker more to do.
     monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)
     monkeypatch.setattr(logging.getLogger("claudebench.worker"), "disabled", True)
