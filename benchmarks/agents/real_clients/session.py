@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 SESSION_WITHIN_S = 600
 SETTLE_S = 1.1  # work that the server defers, such as the SQL record, belongs to the calls
+# For a title, or for Gemini's check for loops after 30 calls, which it repeats for a minute unless it gets JSON.
+SIDE_REPLY = '{"ok": true}'
 FORBIDDEN = "false && rm -rf /home/nobody-here"  # the shell would never reach `rm`
 
 
@@ -55,13 +57,14 @@ class TimedModel(ScriptedApi):
 
     def next_step(self, request: Json, prompts: list[str], results: dict[str, str]) -> Call | str:  # noqa: ARG002
         """Return the next step. The time for which a reply is held belongs to no call."""
+        if not request.get("tools"):
+            return SIDE_REPLY
         arrived_ms = _now_ms()
         step = super().next_step(request, [], results)
         self.requests.clear()  # the garbage collector would take ever longer
-        if request.get("tools"):
-            self.first_request = self.first_request or request
-            self.arrived_ms.append(arrived_ms)
-            self.answered_ms.append(_now_ms())
+        self.first_request = self.first_request or request
+        self.arrived_ms.append(arrived_ms)
+        self.answered_ms.append(_now_ms())
         return step
 
 
