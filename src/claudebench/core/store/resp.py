@@ -229,7 +229,10 @@ class RespProtocol(StoreSocket):
         no call waits for it, and calls keep their order.
         """
         if name := self._functions.get(script):
-            return self._call_function(name, script, arguments, span_id)
+            last = self._buffer[-1] if self._buffer else None
+            if isinstance(last, CallGroup) and last.accepts(name, arguments):
+                return self.send(last, script, arguments, span_id)
+            return self.send(CallGroup(name, []), script, arguments, span_id)
         if script.function and script not in self._loads:
             self._loads[script] = self.loop.create_task(self._load_function(script, script.function))
         if script.sha in self._sent_scripts:
@@ -256,41 +259,27 @@ class RespProtocol(StoreSocket):
 
     def send(
         self,
-        command: CommandArguments,
+        command: CommandArguments | CallGroup,
         script: ScriptText | None = None,
         eval_arguments: CommandArguments = (),
         span_id: int = 0,
     ) -> asyncio.Future[Any]:
-        """Queue a command. The queue is written at the end of this turn of the event loop, or when it is long."""
-        self._buffer.append(_pack(command))  # may raise, so it comes before the call is queued
-        call = self._add_call(script, eval_arguments, span_id)
-        self._schedule_write()
-        return call.future
+        """Queue a command, or one more call of a group.
 
-    def _call_function(
-        self, function: str, script: ScriptText, arguments: CommandArguments, span_id: int
-    ) -> asyncio.Future[Any]:
-        """Queue a call of a Redis function, if possible in the group of the previous call."""
-        call = self._add_call(script, arguments, span_id)
-        last = self._buffer[-1] if self._buffer else None
-        if isinstance(last, CallGroup) and last.accepts(function, arguments):
-            last.calls.append(call)
-        else:
-            self._buffer.append(CallGroup(function, [call]))
-        self._schedule_write()
-        return call.future
-
-    def _add_call(self, script: ScriptText | None, eval_arguments: CommandArguments, span_id: int) -> PendingCall:
+        The queue is written at the end of this turn of the event loop, or when it is long.
+        """
+        if not isinstance(command, CallGroup):
+            self._buffer.append(_pack(command))  # may raise, so it comes before the call is queued
+        elif not command.calls:
+            self._buffer.append(command)
         span = begin_span("script", script.title, span_id) if script else NO_SPAN
         call = PendingCall(
             self.loop.create_future(), perf_counter_ns(), script, eval_arguments, span, self._running_clock.at_tick_s
         )
         self.calls.append(call)
+        if isinstance(command, CallGroup):
+            command.calls.append(call)
         self._unsent += 1
-        return call
-
-    def _schedule_write(self) -> None:
-        """Write the buffer now if it is long, and in any case at the end of this turn of the event loop."""
         # Each write wakes the store, so the buffer may grow to the number of calls that the store already has.
         if self._unsent >= FLUSH_COMMANDS and 2 * self._unsent >= len(self.calls):
             self._write()
@@ -300,6 +289,7 @@ class RespProtocol(StoreSocket):
             if self._timeout_handle is None:
                 self._running_clock.resume()
                 self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
+        return call.future
 
     def pause_writing(self) -> None:
         self._writable = False
@@ -382,7 +372,8 @@ class RespProtocol(StoreSocket):
             call.script.latency.record((now - call.started_ns) // 1000)
         if self._silent_since_ns:
             call.span.add_wait("silent store", max(self._silent_since_ns, call.started_ns), now)
-        call.span.end(error.code if error else 0)
+        if call.span is not NO_SPAN:
+            call.span.end(error.code if error else 0)
         if call.future.done():
             return
         if error is None:

@@ -181,10 +181,17 @@ class StoreVotes:
     ) -> Change[VoteResult]:
         """Vote for `value` as `origin.actor`. `electorate` and `deadline_ms` apply only if this opens the vote."""
         position, voted, state, votes, voters, decided = await self.connection.change(
-            VOTE, origin, decision, _encode_value(value), _encode_voters(electorate), deadline_ms
+            VOTE, origin, decision, _encode_value(value), _encode_voters([*electorate]), deadline_ms
         )
-        fields = _decode_state_fields(state, votes, voters, decided)
-        return Change(position.decode(), VoteResult(**fields, voted=bool(voted)))
+        result = VoteResult(
+            state=state.decode(),
+            quorum_reached=_is_quorum(votes, voters),
+            vote_count=votes,
+            voters=voters,
+            final_decision=msgspec.json.decode(decided) if decided else UNSET,
+            voted=bool(voted),
+        )
+        return Change(position.decode(), result)
 
     async def read(self, workspace: str, given_ms: str, decision: str) -> Vote:
         """Return a vote with the count for each value, and the voters that have not voted."""
@@ -207,6 +214,10 @@ class StoreVotes:
         return VoteList([OpenVote(name.decode(), *numbers) for name, *numbers in rows], total)
 
 
+def _is_quorum(votes: int, voters: int) -> bool:
+    return 2 * votes > voters
+
+
 def _decode_state_fields(state: bytes, votes: int, voters: int, value: bytes) -> dict[str, Any]:
     return state_fields(state.decode(), votes, voters, msgspec.json.decode(value) if value else "")
 
@@ -215,7 +226,7 @@ def state_fields(state: str, votes: int, voters: int, value: str) -> dict[str, A
     """Return the fields of a `VoteState`. `value` is '' without a decision."""
     return {
         "state": state,
-        "quorum_reached": 2 * votes > voters,
+        "quorum_reached": _is_quorum(votes, voters),
         "vote_count": votes,
         "voters": voters,
         "final_decision": value or UNSET,

@@ -135,8 +135,11 @@ class GossipReport(msgspec.Struct, rename="camel", forbid_unknown_fields=True, k
     ]
 
 
-class GossipAccepted(msgspec.Struct):
+class GossipAccepted(msgspec.Struct, frozen=True):
     accepted: bool
+
+
+ACCEPTED = GossipAccepted(accepted=True)
 
 
 class FleetMember(msgspec.Struct, rename="camel", omit_defaults=True):
@@ -182,7 +185,7 @@ async def report(request: GossipReport, context: Context, gossip: GossipStore, s
             views.append(SubjectView(context.identity.full_name(reported.subject), is_reached, reported.incarnation))
     origin = context.origin(request.observer)
     await gossip.report(origin, origin.actor, views)
-    return GossipAccepted(accepted=True)
+    return ACCEPTED
 
 
 @handler("fleet.get", right="read", consistency=Consistency.DERIVED, changes=False)

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 from claudebench.agents.adapter import SessionClues
 from claudebench.core.rpc import envelope
+from claudebench.core.rpc.context import Caller
 from claudebench.errors import InvalidRequest
 from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping
 
-    from claudebench.core.rpc.context import Caller
+    from claudebench.core.rpc.context import BatchTurn
     from claudebench.server.transports.access_policy import CallerAccess
 
 SESSION_COMMANDS = "session."
@@ -70,12 +71,24 @@ def read_wait_s(headers: Mapping[bytes, bytes]) -> int:
     return int(wait_s) if _WAIT_S.match(wait_s) else 0
 
 
-def dispatch_for(
-    caller: Caller, command: str, params: msgspec.Raw, access: CallerAccess, headers: Mapping[bytes, bytes]
+def dispatch_call(
+    access: CallerAccess,
+    request: envelope.JsonRpcRequest,
+    transport: str,
+    headers: Mapping[bytes, bytes],
+    turn: BatchTurn | None = None,
+    *,
+    is_staged: bool = False,
 ) -> Awaitable[envelope.CommandResult]:
     """Run a command. Only the commands of agent sessions first look for the session that the headers describe."""
+    command = request.method
+    params = request.params
+    metadata = request.metadata
+    caller = Caller(
+        access.workspace, access.identity, metadata, transport, access.address, access.connection, turn, is_staged
+    )
     needs_session = command in NAMING_COMMANDS or command.startswith(SESSION_COMMANDS)
-    if needs_session and not caller.metadata.instance_id and not caller.identity.task:
+    if needs_session and not metadata.instance_id and not caller.identity.task:
         return _dispatch_for_session(caller, command, params, access, headers)
     return access.dispatcher.dispatch(command, params, caller)
 

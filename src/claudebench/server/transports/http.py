@@ -199,7 +199,7 @@ def _check_size(size: int) -> None:
 
 
 def encode_head(status: int, headers: tuple[Header, ...]) -> bytes:
-    """Return the status line and the headers of a response."""
+    """Return the status line and the headers of a response without a length."""
     return b"\r\n".join((_encode_start(status, int(time())), *map(_encode_header, headers), b"\r\n"))
 
 
@@ -212,8 +212,9 @@ def encode_response(response: HttpResponse, *, has_body: bool, is_last: bool) ->
         headers = (*headers, CLOSE_HEADER)
     if status == NOT_MODIFIED:
         return encode_head(status, headers)
-    head = encode_head(status, (*headers, (b"content-length", b"%d" % len(body))))
-    return head + body if has_body else head
+    length = f"content-length: {len(body)}".encode()
+    lines = (_encode_start(status, int(time())), *map(_encode_header, headers), length, b"", body if has_body else b"")
+    return b"\r\n".join(lines)
 
 
 @lru_cache(maxsize=16)

@@ -142,6 +142,7 @@ class HttpProtocol(asyncio.Protocol):
         self._headers: list[Header] = []
         self._in_head = True  # the parser is within a head, or waits for the first one
         self._is_upgrade = False
+        self._version = ""  # the HTTP version of the first request; only 1.1 can have further ones
         self._pending_bytes = 0  # received since the last head or part of a body
         self._is_write_buffer_full = False  # true while the client does not read its responses
         self._is_reading_paused = False  # the socket is not read
@@ -229,6 +230,7 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
             raise Refused(400, f"more than {PIPELINED_MAX} requests wait for the response to an earlier one")
         path, query = _split_url(self._url)
+        self._version = self._version or parser.get_http_version()
         request = HttpRequest(
             self,
             self._connection,
@@ -238,7 +240,7 @@ class HttpProtocol(asyncio.Protocol):
             path,
             query,
             self._headers,
-            parser.should_keep_alive() and parser.get_http_version() == "1.1",
+            parser.should_keep_alive() and self._version == "1.1",
             self._is_upgrade,
         )
         self._requests.append(request)

@@ -11,20 +11,21 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.rpc import envelope
-from claudebench.core.rpc.context import BatchTurn, Caller
+from claudebench.core.rpc.context import BatchTurn
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.rpc.stages import STAGED_CALLS_MIN
 from claudebench.core.telemetry.tracing import record_error
 from claudebench.errors import ClaudeBenchError, InvalidRequest, LimitReached
-from claudebench.server.transports.headers import IDEMPOTENCY_KEY, dispatch_for, read_metadata
+from claudebench.server.transports.headers import IDEMPOTENCY_KEY, dispatch_call, read_metadata
 from claudebench.server.transports.http import HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 
     from claudebench.core.rpc.dispatcher import Dispatcher
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
+TRANSPORT = "jsonrpc"
 NO_CONTENT = HttpResponse(204, body=b"", headers=())
 NO_HEADERS: Mapping[bytes, bytes] = MappingProxyType({})
 RpcReply = envelope.JsonRpcReply | envelope.JsonRpcErrorReply
@@ -76,7 +77,7 @@ async def answer(
     try:
         # Reject NUL characters, lone surrogates and duplicate keys.
         envelope.check_text(body)
-        result = await _dispatch(access, request, headers, is_staged=is_staged)
+        result = await dispatch_call(access, request, TRANSPORT, headers, is_staged=is_staged)
     except ClaudeBenchError as error:
         return NO_CONTENT if request.id is msgspec.UNSET else _error_response(error, request.id)
     if request.id is msgspec.UNSET:
@@ -89,22 +90,6 @@ def _error_response(error: ClaudeBenchError, id_: envelope.RequestId) -> HttpRes
     """Return an error reply with status 200, and mark the trace."""
     record_error(error.code)
     return HttpResponse(200, encode_json(envelope.make_error_reply(error, id_)))
-
-
-def _dispatch(
-    access: CallerAccess,
-    request: envelope.JsonRpcRequest,
-    headers: Mapping[bytes, bytes],
-    turn: BatchTurn | None = None,
-    *,
-    is_staged: bool,
-) -> Awaitable[envelope.CommandResult]:
-    """Run a request's command for its caller."""
-    metadata = request.metadata
-    caller = Caller(
-        access.workspace, access.identity, metadata, "jsonrpc", access.address, access.connection, turn, is_staged
-    )
-    return dispatch_for(caller, request.method, request.params, access, headers)
 
 
 def _has_valid_text(body: bytes) -> bool:
@@ -156,7 +141,7 @@ async def _run_in_slices(dispatcher: Dispatcher, calls: Sequence[Callable[[], Co
         for task in reversed(tasks):
             if not task.done():
                 await asyncio.wait((task,))
-    except BaseException:
+    except asyncio.CancelledError:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
@@ -242,7 +227,7 @@ async def _run_request(
             raise LimitReached("the response to this batch is full; send the remaining requests again", reason="answer")
         if not batch.is_checked:
             envelope.check_text(bytes(body))
-        result = await _dispatch(batch.access, request, batch.headers, turn, is_staged=batch.is_staged)
+        result = await dispatch_call(batch.access, request, TRANSPORT, batch.headers, turn, is_staged=batch.is_staged)
         return None if request.id is msgspec.UNSET else envelope.make_reply(result, request.id)
     except ClaudeBenchError as error:
         return None if request.id is msgspec.UNSET else envelope.make_error_reply(error, request.id)

@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING
 
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.command import http_path
-from claudebench.core.rpc.context import Caller
 from claudebench.errors import UnknownCommand
-from claudebench.server.transports.headers import dispatch_for, read_metadata
+from claudebench.server.transports.headers import dispatch_call, read_metadata
 from claudebench.server.transports.http import JSON_HEADER, HttpResponse, encode_json, result_headers
 
 if TYPE_CHECKING:
@@ -41,8 +40,8 @@ async def answer(
     access = grant_access()
     name = find_command(access.dispatcher.registry, path, root)
     envelope.check_text(bytes(params))
-    caller = Caller(access.workspace, access.identity, metadata, TRANSPORT, access.address, access.connection)
-    outcome = await dispatch_for(caller, name, params, access, headers)
+    request = envelope.JsonRpcRequest("2.0", name, params, metadata=metadata)
+    outcome = await dispatch_call(access, request, TRANSPORT, headers)
     return HttpResponse(200, encode_json(outcome.result), result_headers(outcome.position, outcome.age_ms))
 
 
