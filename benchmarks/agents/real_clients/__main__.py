@@ -7,6 +7,7 @@ import asyncio
 import ctypes
 import json
 import os
+import signal
 import subprocess
 import sys
 from contextlib import AsyncExitStack
@@ -34,6 +35,7 @@ CLONE_NEWNET = 0x40000000
 def main() -> None:
     """Measure the clients, and print a table for each."""
     options = _parse_options()
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the servers are stopped
     machine = describe_machine()
     print(machine)
     saved_clients = {}
@@ -66,7 +68,8 @@ async def _measure(client: str, folder: Path, pythons: dict[str, Path], options:
             await stack.enter_async_context(arm.set_up(pythons.get(arm.name)))
             interactive[arm.name] = await session.capture_request(arm, client)  # also fills the client's caches
         for number in range(1, options.rounds + 1):
-            sessions = await session.time_round(arms if number % 2 else arms[::-1], client, number, calls)
+            first = number % len(arms)  # the first client of a round tends to start more slowly
+            sessions = await session.time_round(arms[first:] + arms[:first], client, number, calls)
             for name, times in sessions.items():
                 results.sessions.setdefault(name, []).append(times)
             shell_ms = ", ".join(f"{arm.name} {median(sessions[arm.name].wall_ms['shell']):.1f}" for arm in arms)
