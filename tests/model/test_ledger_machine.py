@@ -23,6 +23,8 @@ BUGS = {
     "no grace after an absence": ("", "if gap_ms > math.max(SWEEP_GAP_MS, 2 * last_gap_ms) or", "if"),
     "key not honoured": ("", "local is_over = until_ms and until_ms <= now_ms", "local is_over = true"),
     "least urgent first": ("claim", "other.rank < head.rank", "other.rank > head.rank"),
+    "least urgent of many first": ("claim", "ranks[a] < ranks[b]", "ranks[a] > ranks[b]"),
+    "one claim too many": ("claim", "count, limits.capacity -", "count, limits.capacity + 1 -"),
 }
 
 

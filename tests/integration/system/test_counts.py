@@ -146,6 +146,14 @@ def enqueue_batch(number: int) -> list[object]:
     return [{**call, "id": each, "metadata": {"idempotencyKey": f"{number}-{each}"}} for each in range(16)]
 
 
+async def run_tasks_together(client: RawClient, number: int) -> None:
+    """Enqueue, claim and complete 16 tasks, with one request for each step, like a worker under load."""
+    await client.rpc(enqueue_batch(-number))
+    claimed = await client.call("task.claim", instanceId="busy", maxTasks=16)
+    fences = [{"id": task["id"], "epoch": task["epoch"], "instanceId": "busy"} for task in claimed["tasks"]]
+    await client.rpc([{"jsonrpc": "2.0", "id": 0, "method": "task.complete", "params": fence} for fence in fences])
+
+
 async def hold_vote(client: RawClient, decision: str) -> None:
     """Cast the ballot that opens a vote, one that is only counted, and the one that decides it."""
     for voter, value in BALLOTS.items():
@@ -171,6 +179,9 @@ async def count_operations(folder: Path) -> dict[str, Counter[str]]:
         async with busy_worker(server) as next_task:
             await meter.measure("worker task", next_task, with_client=True)
         meter.counts |= await count_recorded_tasks(meter.store, folder)
+        await client.call("system.register", instanceId="busy", roles=[], types=["resize"], capacity=16)
+        await meter.measure("batch of 16 worker tasks", lambda n: run_tasks_together(client, n))
+        await client.call("instance.unregister", instanceId="busy")
         await meter.measure("task.create", lambda n: client.call("task.create", text=f"Fix test {n}"))
         await meter.measure("batch of 16 task.create", lambda n: client.rpc(enqueue_batch(n)))
         agent = await AgentSession(client).join()

@@ -36,7 +36,9 @@ local is_assigned = strategy ~= 'distributed' and redis.call('EXISTS', k_session
 if is_assigned then redis.call('HDEL', k_inst(actor), 'slow') end
 
 local picked, room
-if awaited == '' and not is_assigned then picked, room = pick_many(actor, limits, tonumber(claims_max)) end
+if claims_max ~= '1' and awaited == '' and not is_assigned then
+  picked, room = pick_many(actor, limits, tonumber(claims_max))
+end
 -- The other ways to find a task read the queues again after each one, so they cannot defer.
 if picked then defer_writes(#picked) end
 
