@@ -166,7 +166,7 @@ async def run_mixed_calls(ledger: Ledger, *, together: bool) -> list[object]:
     async def run(calls: list[Coroutine[Any, Any, Any]]) -> None:
         for group in [calls] if together else [[call] for call in calls]:
             replies = await asyncio.gather(*group, return_exceptions=True)
-            outcomes.extend(repr(reply) if isinstance(reply, Exception) else reply.result for reply in replies)
+            outcomes.extend(repr(reply) if isinstance(reply, BaseException) else reply.result for reply in replies)
         await ledger.check()
 
     def create(key: str, **fields: Any) -> Coroutine[Any, Any, Any]:

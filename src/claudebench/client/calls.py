@@ -83,7 +83,8 @@ def encode_call(method: str, params: Mapping[str, Any], metadata: Mapping[str, A
     """
     request = {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
     has_trace = metadata and "traceparent" in metadata
-    if not has_trace and (traceparent := current_traceparent()):
+    traceparent = "" if has_trace else current_traceparent()
+    if traceparent:
         metadata = {"traceparent": traceparent, **(metadata or {})}
     if metadata:
         request["metadata"] = metadata

@@ -54,7 +54,7 @@ class SharedRequest:
         try:
             return await response
         except asyncio.CancelledError:
-            if all(each.done() for each in self._responses):
+            if all(other.done() for other in self._responses):
                 self.is_open = False
                 self._send_task.cancel()
             raise

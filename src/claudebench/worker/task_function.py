@@ -261,7 +261,7 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         self._options: TaskOptions = {}
         self._needs_process = process
         self._signature = inspect.signature(function, **KEEP_UNDEFINED_NAMES)
-        self._checked_shape: tuple[int | str, ...] = ()  # the last valid call's number of arguments, and its keywords
+        self._checked_shape: tuple[object, ...] = ()  # the last valid call's number of arguments, and its keywords
         self._has_warned = False  # whether it was logged that tasks wait for a newer worker
         original = _find_original(function)
         if problem := _find_problem(original, list(self._signature.parameters.values()), process=process):
