@@ -58,3 +58,21 @@ async def test_an_agent_asks_and_goes_on_with_the_answer(agent: str, user: User,
         "There is no account",
         True,
     )
+
+
+async def test_claudes_last_words_do_not_strand_its_work(user: User, server: Server) -> None:
+    """Finished work that sounds like giving up lands after an answer, and an offer to do more is no question."""
+    scratch_repository(user.repository)
+    agent = "claude-code"
+    doubt = "The option exists, but I couldn't fix an unrelated warning."
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
+        await client.call("task.create", text="Add the option")
+        await work(user, agent, shell(agent, "touch option.py"), doubt)
+        asked = await client.call("task.get", id="t-1")
+        await client.call("task.answer", id="t-1", text="That is fine")
+        await work(user, agent, "Done. Would you like me to document it?")
+        landed = await client.call("task.get", id="t-1")
+
+    assert asked["question"]["text"] == doubt
+    assert landed["status"] == "completed"
+    assert landed["result"]["files"] == ["option.py"]

@@ -40,7 +40,18 @@ REPLY_HEADING = re.compile(r"(?m)^[#* ]*Reply[*]*:[*]*")
 FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
 PREAMBLE = re.compile(r".*[.!:]\n\n(---+\n+)?")
 """A remark such as `All tests pass.`, with which a model often begins its last message."""
-MARKDOWN_EMPHASIS = re.compile(r"(?m)^#{2,6} +|(?<!\S)\*\*(\w[^*\n]*[\w:.])\*\*(?![\w/])")
+MARKDOWN_EMPHASIS = re.compile(
+    r"(?m)(?P<code>```(?s:.*?)```|`[^`\n]+`|^(?: {4}|\t).*)"
+    r"|^#{2,6} +"
+    r"|(?<!\S)\*\*(?P<bold>\w[^*\n]*[\w:.])\*\*(?![\w/])"
+)
+"""A heading's marker or bold text. Code matches first, so that it can be kept as it is."""
+CLOSING_OFFER = re.compile(
+    r"(?m)(^|(?<=[.!?] ))"
+    r"(Want me to|(Do you|Would you) (also )?(want|like)|(Should|Shall) I|Let me know if|(Is there a|A)nything else)\b"
+    r"((?![.!?]\s|\n\n)[\s\S]){0,300}\Z"
+)
+"""A last sentence such as `Want me to add a test?`."""
 
 
 class CommitStyle(NamedTuple):
@@ -64,6 +75,23 @@ def split_reply(summary: str) -> tuple[str, str]:
     """Return a summary without its reply to reviewers, and that reply or ''."""
     message, *replies = REPLY_HEADING.split(summary)
     return message.strip(), "".join(replies).strip()
+
+
+def split_offer(text: str) -> tuple[str, str]:
+    """Return a text without its closing offer to the user, and that offer or ''."""
+    offer = CLOSING_OFFER.search(text)
+    return (text[: offer.start()].rstrip(), offer[0]) if offer else (text, "")
+
+
+def without_chat(body: str) -> str:
+    """Return a commit body without Markdown emphasis, and without a closing offer above or below its trailers."""
+    plain = MARKDOWN_EMPHASIS.sub(r"\g<code>\g<bold>", body.rstrip())
+    plain, _ = split_offer(plain)
+    prose, trailers = _split_trailers(plain)
+    prose, offer = split_offer(prose)
+    if not offer:
+        return plain
+    return "\n\n".join([prose, "\n".join(trailers)]).strip("\n")
 
 
 def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> str:
@@ -96,12 +124,12 @@ def _read_message(message: str, style: CommitStyle, *, is_log: bool) -> str:
         is_sentence = subject.endswith(".") and not style.has_full_stops
         if not stands_alone or is_sentence or " " not in subject or CHAT.match(subject):
             return ""
-    return "\n\n".join([subject, body.lstrip("\n")]).strip()
+    return "\n\n".join([subject, without_chat(body.lstrip("\n"))]).strip()
 
 
 def default_message(task_text: str, summary: str) -> str:
     """Return a message for a summary without a subject. The task's first line becomes the subject."""
-    body = MARKDOWN_EMPHASIS.sub(r"\1", summary.strip())
+    body = without_chat(summary.strip())
     return f"{_subject_for(task_text)}\n\n{body}".strip()
 
 

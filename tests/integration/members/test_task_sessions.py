@@ -161,6 +161,7 @@ async def test_it_cannot_touch_another_session(team: Team, confined: HookedAgent
     await confined.mcp("tools/call", name="comment_task", arguments={"text": "a"})
     await confined.post("/task/comment", {"id": "t-1", "text": "b", "instanceId": "claude-1"})
     assert "cannot write to other agents" in await confined.tool("comment_task", text="c", to="claude-1")
+    assert "leave out `handOver`" in await confined.tool("comment_task", text="c", handOver="a.py")
     await confined.hook("PreToolUse", **edit)
     assert "deny" not in await HookedAgent(team.agents, tmp_path / "shop", {}).hook("PreToolUse", **edit)
     await confined.hook("SessionEnd")

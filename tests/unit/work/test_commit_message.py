@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from claudebench.work.commit_message import CommitStyle, find_message, mark_follow_up, write_message
+from claudebench.work.commit_message import CommitStyle, default_message, find_message, mark_follow_up, write_message
 from claudebench.work.merge_queue.history import QUOTED_REVISION
 from claudebench.work.programs.last_message import needs_user
 
@@ -75,6 +75,14 @@ def test_hostile_bodies_are_harmless() -> None:
         ("Done!\n\n---\n\n```\nfix: login\n```", "fix: login", False),
         ("I've fixed it.\n\n**What changed**\n\n- the login", "", False),
         ("It works now. Anything else?", "", False),
+        ("I've added it, and all tests pass. Want me to update `a.md`?", "", False),
+        ("It works.\n\nShould I also rename it?", "", False),
+        ("No change is needed.\n\nWould you like me to add a test?", "", False),
+        ("The table is in the way. Do you want me to drop it?", "", True),
+        ("Not all tests pass. Want me to skip them?", "", True),
+        ("All tests pass after step 1. Want me to continue?", "", True),
+        ("All tests pass. Do you want me to use 5 or 10?", "", True),
+        ("There are two. Which one do you mean? Let me know if you need details.", "", True),
         ("Reply: I cannot do that. Why not this?", "", False),
         ("There are two logins.\n\nWhich one do you mean?", "", True),
         ("I couldn't finish, because the key is missing.", "", True),
@@ -84,3 +92,21 @@ def test_a_last_message_is_a_commit_message_or_chat(last_message: str, message: 
     """An opening remark is skipped, a report gives no subject, and a question in prose waits for the user."""
     assert find_message(last_message, CommitStyle()) == message
     assert needs_user(last_message) == is_waiting
+
+
+@pytest.mark.parametrize(
+    ("written", "body"),
+    [
+        ("## Why\n\nIt is an **alias**.", "Why\n\nIt is an alias."),
+        ("It hung. Let me know if you need more.", "It hung."),
+        ("It hung.\n\nAcked-by: A\n\nWant me to also\nfix `a.py`?", "It hung.\n\nAcked-by: A"),
+        ("It hung.\n\nWant me to add a test?\n\nAcked-by: A", "It hung.\n\nAcked-by: A"),
+        ("Pass **kwargs to **/a/** and `a **bc** d`.\n\n```\n## a\n```\n\n    a **bc** d", None),
+        ("Should I retry? The FAQ now answers that.", None),
+    ],
+)
+def test_a_body_has_no_chat(written: str, body: str | None) -> None:
+    """Emphasis and a closing offer are removed, with or without a subject. Code and trailers stay."""
+    expected = f"Fix it\n\n{body or written}"
+    assert find_message(f"Fix it\n\n{written}", CommitStyle()) == expected
+    assert default_message("Fix it", written) == expected

@@ -7,23 +7,50 @@ from __future__ import annotations
 
 import re
 
-from claudebench.work.commit_message import CommitStyle, find_message, split_reply
-from claudebench.work.model import SUMMARY_BYTES_MAX, fit
+from claudebench.work.commit_message import CommitStyle, find_message, split_offer, split_reply
+from claudebench.work.model import SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, fit
+from claudebench.worker.job import to_utf8
 
 GIVES_UP = re.compile(
     r"\bI( cannot| can't| could not| couldn't|( am|'m| was) (unable|not able) to| wasn't able to) "
     r"(complete|finish|continue|proceed|do|implement|fix)\b|\bI (give up|need (you|your|a decision))\b"
 )
-OFFERS_MORE = re.compile(r"(?i)anything else|me to also|also (like|want) me")
+OFFERS_MORE = re.compile(r"(?i)anything else|(me to|I) also|also (like|want) me")
+CLAIMS_SUCCESS = re.compile(
+    r"(?m)^Done\b|\b(All|The|and( all| the)?) (\d+ )?(tests|checks?) (now )?pass|\bNo changes? (\w+ )?needed"
+)
+ASKS_FOR_DECISION = re.compile(r"\b(or|instead|continue|proceed|go ahead)\b")
 
 
 def needs_user(last_message: str) -> bool:
     """Return whether a message that is no commit message gives up, or ends with a question."""
-    text, _ = split_reply(fit(last_message, SUMMARY_BYTES_MAX).replace("\u2019", "'"))
+    text, _ = split_reply(_without_middle(last_message, SUMMARY_BYTES_MAX).replace("\u2019", "'"))
     if GIVES_UP.search(text.partition("\n")[0]):
         return True
     if find_message(text, CommitStyle()):
         return False
-    last_line = text.rpartition("\n")[2].rstrip("*")
-    is_question = last_line.endswith("?") and not OFFERS_MORE.search(last_line)
-    return is_question or bool(GIVES_UP.search(text))
+    return _ends_with_question(text.replace("**", "").rstrip("*")) or bool(GIVES_UP.search(text))
+
+
+def as_question(last_message: str) -> str:
+    """Return a last message that is short enough to be the task's question."""
+    return _without_middle(last_message, SHORT_BYTES_MAX)
+
+
+def _ends_with_question(text: str) -> bool:
+    report, offer = split_offer(text)
+    # "Want me to drop the table?" is optional only if the task is already done.
+    is_optional = CLAIMS_SUCCESS.search(report) and not ASKS_FOR_DECISION.search(offer)
+    if is_optional or not offer.endswith("?"):
+        text = report
+    last_line = text.rpartition("\n")[2]
+    return last_line.endswith("?") and not OFFERS_MORE.search(last_line)
+
+
+def _without_middle(text: str, bytes_max: int) -> str:
+    """Shorten a long message. Agents give up at its start, and ask at its end."""
+    if fit(text, bytes_max) == to_utf8(text):
+        return to_utf8(text)
+    gap = " [...] "
+    half = (bytes_max - len(gap)) // 2
+    return fit(text, half) + gap + fit(text, half, keep_end=True)

@@ -20,7 +20,7 @@ from claudebench.machine.membership import find_membership
 from claudebench.retry import doubled_s
 from claudebench.work.model import SHORT_BYTES_MAX, fit
 from claudebench.work.programs.arguments import find_program
-from claudebench.work.programs.last_message import needs_user
+from claudebench.work.programs.last_message import as_question, needs_user
 from claudebench.work.programs.pool import TRY_LATER
 from claudebench.work.programs.process import run_program
 from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
@@ -313,7 +313,7 @@ class ProgramRunner:
         if ending.code:
             raise _describe_failure(job, program, ending)
         if needs_user(ending.answer):
-            raise AskUser(fit(job.mask(ending.answer), SHORT_BYTES_MAX))
+            raise AskUser(as_question(job.mask(ending.answer)))
 
     async def call(self, method: str, /, **params: Any) -> Any:
         """Call a command about a task, as `call_until_answered` does.

@@ -12,7 +12,7 @@ import msgspec
 from claudebench.agent_choice import is_same_agent, split_agent
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
-from claudebench.work.commit_message import find_message, split_reply, without_task_trailer
+from claudebench.work.commit_message import find_message, split_reply, without_chat, without_task_trailer
 from claudebench.work.git import OWN_IDENTITY
 from claudebench.work.instructions import last_number
 from claudebench.work.merge_queue.changes import describe_change
@@ -108,7 +108,7 @@ async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summ
     is_correction = not problem and state.request == attempt.request
     if is_correction and state.message:
         subject = state.message.partition("\n")[0]
-        return f"{subject}\n\n{summary}"
+        return f"{subject}\n\n{without_chat(summary)}"
     return ""
 
 

@@ -18,6 +18,8 @@ SCRIPT = """
 case $1 in
     --model=limited) echo '{"type": "result", "is_error": true, "result": "limit", "api_error_status": 429}';;
     --model=wrong) echo '{"type": "result", "is_error": true, "result": "The model may not exist."}';;
+    --model=done) echo '{"type": "result", "result": "It has 3 callers."}';;
+    --model=wordy) printf '{"type": "result", "result": "%09000d. Which one?"}\\n' 0;;
     *) echo "$1";;
 esac
 """
@@ -77,3 +79,11 @@ async def test_a_runs_wrong_model_costs_no_attempt(shared: Server, asking: RawCl
     tasks = await work(shared, asking, ["wrong"], ["", "claude"])
 
     assert {(task["status"], task["attempts"]) for task in tasks} == {("pending", 0)}
+
+
+async def test_a_last_message_is_the_summary_or_the_question(shared: Server, asking: RawClient) -> None:
+    """An agent need not report an outcome, and a long message is not cut before its question."""
+    done, wordy, _ = await work(shared, asking, [""], ["claude:done", "claude:wordy", "codex"])
+
+    assert done["result"]["summary"] == "It has 3 callers."
+    assert wordy["question"]["text"].endswith("Which one?")
