@@ -10,6 +10,9 @@ import pytest
 import pytest_asyncio
 from tests.support.tables import for_each_row
 
+from claudebench.core.rpc.stages import STAGED_CALLS_MIN
+from claudebench.testing import eventually
+
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
@@ -149,6 +152,21 @@ async def test_batch_of_a_thousand_runs_in_order(client: RawClient) -> None:
     created = {reply["id"]: reply["result"] for reply in answer.json}
     assert [created[at]["id"] for at in range(1000)] == [f"t-{at + 1}" for at in range(1000)]
     assert [created[at]["text"] for at in (0, 499, 999)] == ["n0", "n499", "n999"]
+
+
+async def test_a_large_batch_records_tool_calls_in_order(client: RawClient) -> None:
+    """In a batch that runs in stages, a decision is still recorded before the end of its tool call."""
+    before = request("hook.pre_tool", 1, tool="Bash", params="ls")
+    after = request("hook.post_tool", 2, tool="Bash", result="")
+    expected = ["hook.decided", "hook.tool_used"] * STAGED_CALLS_MIN
+
+    async def is_in_order() -> bool:
+        start = (await post(client, request("task.create", 0, text="start"))).json["metadata"]["position"]
+        await client.rpc([before, after] * STAGED_CALLS_MIN)
+        events = (await client.call("event.list", after=start))["events"]
+        return [event["type"] for event in events] == expected
+
+    await eventually(is_in_order)  # a decision that has to read the rules files is overtaken in any batch
 
 
 async def test_a_batch_has_at_most_50_tool_calls(client: RawClient) -> None:

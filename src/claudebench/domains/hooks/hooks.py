@@ -250,7 +250,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.
     verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
-    summary = await _summarise(call, is_staged=context.caller.is_staged)
+    summary = await _summarise(call, context)
     # Save the files that the call can change. Whether that succeeds can change the verdict.
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
     if saving and (is_watching or verdict.decision != "deny"):
@@ -425,8 +425,9 @@ def _tool_call(
     )
 
 
-async def _summarise(call: ToolCall, *, is_staged: bool) -> dict[str, Any]:
+async def _summarise(call: ToolCall, context: Context) -> dict[str, Any]:
     """Return the masked call. Under load, this is a stage of its own between deciding and recording."""
+    is_staged = context.caller.is_staged and not context.caller.turn  # a batch's later calls would overtake this one
     if is_staged:
         await next_stage()
     summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
