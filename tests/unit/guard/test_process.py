@@ -63,6 +63,20 @@ def test_long_loops_are_not_decided_in_the_server(line: str) -> None:
     assert not is_quick(bash(line))
 
 
+@for_each_row("line", ["sed -i '1s/.*/x/' a | sed 's/^/b/'", 'sed -E "s/(a)/b/g" c', "cd /srv/shop && ls"])
+def test_slashes_that_name_no_other_drive_are_quick(line: str) -> None:
+    """A substitution of sed and the call's own folder do not make an agent wait for the process."""
+    assert is_quick(bash(line))
+
+
+@for_each_row(
+    "line", ["sed 's/^/b/' /mnt/a", "sed 's/a/b/w /mnt/'", 'sed "s/$(cat /mnt)/"', "cd /srv/shop2", "ls /mnt/srv/shop"]
+)
+def test_other_drives_are_found_beside_harmless_slashes(line: str) -> None:
+    """A path beside a substitution, or one that resembles the call's folder, is still checked in the process."""
+    assert not is_quick(bash(line))
+
+
 async def test_paths_on_other_drives_are_checked_in_the_process(process: GuardProcess) -> None:
     """A drive that does not answer must not block the server. Paths in the folder of the call are checked at once."""
     for line in ("cat /srv/shop/a.py", "ls src > /dev/null", "cat /etc/hosts", "curl https://a.example/b"):

@@ -58,6 +58,8 @@ QUICK_CHARS_MAX = 256
 QUICK_MARKS_MAX = 8  # in all strings together: a command or an expansion takes up to 0.2 ms
 # an absolute path outside of the usual places, which can be on a network drive
 _OTHER_DRIVE = re.compile(r"(?<![\w.*?:/~-])/(?!(?:dev|tmp|etc|usr|bin|var)\b)\w")
+# `sed -i '1s/.*/x/'` has slashes, but no path
+_SED_SUBSTITUTION = re.compile(r"""\bsed (?:-\w+ |'' )*(?:'[\d,$]*s(?:/[^/']*){2}/g?'|"[\d,]*s(?:/[^/"$`]*){2}/g?")""")
 _SHELL_OPERATORS = re.compile(r"[;|&\n$`(<>{=]")  # begin commands and expansions
 _REPEATS = re.compile(r"function|parallel|xargs|\sin(\s+[^\s;]+){8}.*\sdo\s", re.DOTALL)  # may run hundreds of commands
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")  # in camelCase
@@ -109,8 +111,16 @@ def is_quick(call: ToolCall) -> bool:
         len(text) <= QUICK_CHARS_MAX
         and len(_SHELL_OPERATORS.findall(text)) <= QUICK_MARKS_MAX
         and not _REPEATS.search(text)
-        and not _OTHER_DRIVE.search(text.replace(f"{call.cwd}/", ""))
+        and not (_OTHER_DRIVE.search(text.replace(f"{call.cwd}/", "")) and _names_other_drive(text, call.cwd))
     )
+
+
+def _names_other_drive(text: str, cwd: str | None) -> bool:
+    """Whether a text still has an absolute path without the call's folder and the substitutions of sed."""
+    text = _SED_SUBSTITUTION.sub(" ", f"{text} ").replace(f"{cwd}/", "")
+    for word_end in " ;'\"":
+        text = text.replace(f"{cwd}{word_end}", word_end)
+    return _OTHER_DRIVE.search(text) is not None
 
 
 def kind_of(tool: str, params: object = None) -> Kind:

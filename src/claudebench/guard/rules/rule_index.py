@@ -197,6 +197,7 @@ class CommandIndex:
         self._by_glob: list[tuple[Globs, CommandTable]] = []
         self._by_exclusion: list[CommandTable] = []  # tables with `except_program`, or without `program`
         self._by_program: dict[str, _ProgramTables] = {}  # the cache of `_program_tables`
+        self._by_positions: dict[tuple[int, ...], _ProgramTables] = {}  # many programs have the same tables
         for position, (rule, match) in enumerate(tables):
             self._add(CommandTable(position, rule, match, *split_conditions(match)))
         self._word_results: dict[tuple[object, ...], tuple[int, list[CommandTable]]] = {}  # see `_match_words`
@@ -264,7 +265,10 @@ class CommandIndex:
         name = lower_noun(program)
         matching = (table for globs, table in self._by_glob if globs.match(name))
         others = (table for table in self._by_exclusion if table.match.fits_program(program))
-        tables = _ProgramTables([*self._by_name.get(name, ()), *matching, *others])
+        selected = [*self._by_name.get(name, ()), *matching, *others]
+        positions = tuple([table.position for table in selected])
+        tables = self._by_positions.get(positions) or _ProgramTables(selected)
         if len(self._by_program) < CACHED_PROGRAMS_MAX:
             self._by_program[program] = tables
+            self._by_positions[positions] = tables
         return tables
