@@ -76,3 +76,10 @@ async def test_tool_calls_cause_no_polls_and_share_one_transaction(tmp_path: Pat
 
             await eventually(is_audited)
         assert (await count_background_scripts(client) - before)[TRANSACTION] <= 2  # the last event can come late
+
+        # Another change also ends the wait. A query that follows it at once must still see the gathered events.
+        await eventually(only_sweeps)
+        async with server.client(token=server.operator_token, workspace="agents") as operator:
+            command = await call_tools(client, folder)
+            await operator.call("task.create", text="ends the wait")
+            assert command in str(await operator.call("audit.tail"))

@@ -78,6 +78,7 @@ class WorkspaceProgress:
     awaited_until_s: float = 0.0  # until then, a read is assumed to wait for the record
     behind_since_s: float | None = None
     is_gathering: bool = False  # the next read is delayed, because only routine changes wait for it
+    was_gathering: bool = False  # that delay was cut short, but the gathered events have not been read yet
     is_under_load: bool = False
 
     @property
@@ -93,6 +94,7 @@ class WorkspaceProgress:
 
     def plan_read(self, page: RawLogPage, *, is_changed: bool) -> None:
         """Set the time of the read after `page`. `is_changed` is whether a change was reported since its read began."""
+        self.was_gathering = False
         self.is_under_load = len(page.raw_entries) >= (GATHERED_LOAD_EVENTS if self.is_gathering else LOAD_EVENTS)
         if self.is_gathering and page.is_last and not self.is_under_load:
             self.is_gathering = is_changed
@@ -233,7 +235,7 @@ class Projector:
     async def flush(self, workspace: str) -> None:
         """Record the events that are being gathered, so that a query sees them. Gives up if that is slow or fails."""
         progress = self.progress.get(workspace)
-        if progress and progress.is_gathering and not self.last_error:
+        if progress and (progress.is_gathering or progress.was_gathering) and not self.last_error:
             with suppress(ClaudeBenchError, TimeoutError):
                 async with asyncio.timeout(FLUSH_WITHIN_MS / 1000):
                     page = await self.log_reader.read_after(workspace, progress.position, limit=1)
@@ -253,6 +255,7 @@ class Projector:
         if not progress:
             self._end_pause_by(monotonic() + POLL_MIN_S)
         elif progress.pause_s > POLL_MIN_S:
+            progress.was_gathering = progress.is_gathering
             progress.is_gathering = False
             progress.pause_s = POLL_MIN_S
             progress.next_read_s = min(progress.next_read_s, monotonic() + POLL_MIN_S)
