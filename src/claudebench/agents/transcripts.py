@@ -137,6 +137,8 @@ class Transcript:
 
     def is_unchanged(self) -> bool:
         """Return whether `read` would find nothing new, without opening the file."""
+        if not self._read_version:  # this runs on the event loop, and an unread path could be on a hung drive
+            return False
         try:
             return _version_of(os.stat(self.path)) == self._read_version  # noqa: PTH116 - pathlib is slow to import
         except (OSError, ValueError):
