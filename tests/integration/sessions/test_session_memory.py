@@ -92,7 +92,7 @@ async def test_an_agent_of_a_worker_reads_which_task_it_does(asking: RawClient) 
     await session.use("comment_task", id="t-1", text="look at auth.py")
     context = await start(session, "startup")
 
-    assert "started for the shared task t-1" in context
+    assert "unattended on the shared task t-1" in context
     assert "claude-1 commented: look at auth.py" in context
     assert "free tasks" not in context
 
