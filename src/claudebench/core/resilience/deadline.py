@@ -10,21 +10,22 @@ import asyncio
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
-import msgspec
-
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
 T = TypeVar("T")
 
 
-class _RunningCall(msgspec.Struct, eq=False):
+class _RunningCall:
     """A call under a deadline. Its counters tell the deadline's cancellations of the task from all others."""
 
-    task: asyncio.Task[object]
-    deadline_s: float
-    cancels_before: int
-    cancels: int = 0  # by the deadline
+    __slots__ = ("cancels", "cancels_before", "deadline_s", "task")
+
+    def __init__(self, task: asyncio.Task[object], deadline_s: float) -> None:
+        self.task = task
+        self.deadline_s = deadline_s
+        self.cancels_before = task.cancelling()
+        self.cancels = 0  # by the deadline
 
 
 class CallDeadline:
@@ -55,7 +56,7 @@ class CallDeadline:
             self._loop = asyncio.get_running_loop()
             task = asyncio.current_task()
             assert task
-        call = _RunningCall(task, self._clock() + self.timeout_s, task.cancelling())
+        call = _RunningCall(task, self._clock() + self.timeout_s)
         self._running[call] = None
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(self.timeout_s, self.expire)

@@ -57,9 +57,10 @@ class LeasedQuota:
     def take_free(self, now_s: float) -> bool:
         """Take a call of the free share, or return False if it is used up."""
         # A token bucket (GCRA): each call delays the time at which the bucket is full again by one interval.
-        if self.full_at_s + self.free_interval_s - now_s > self.free_span_s:
+        full_at_s = max(self.full_at_s, now_s) + self.free_interval_s
+        if full_at_s - now_s > self.free_span_s:
             return False
-        self.full_at_s = max(self.full_at_s, now_s) + self.free_interval_s
+        self.full_at_s = full_at_s
         return True
 
     def take_spare(self) -> bool:

@@ -11,8 +11,6 @@ from dataclasses import dataclass
 from types import NoneType
 from typing import Any
 
-import msgspec
-
 TIMEOUT_MAX_S = 600.0
 RATES_MAX = 8
 INTEGER = (int,)
@@ -205,18 +203,30 @@ LONG = Policy(rate=COSTLY_RATE, timeout_s=TIMEOUT_MAX_S)
 """For commands that read or write much data."""
 
 
-class PolicyCall(msgspec.Struct, eq=False):
+class PolicyCall:
     """One call of a command or function.
 
     `is_limited` is False for calls inside the server, which no rate limit counts. Calls with equal `cache_key` can
     share a result; a call without one does not use the cache.
     """
 
-    workspace: str
-    caller: str
-    role: str
-    arguments: tuple[Any, ...]
-    is_limited: bool = True
-    cache_key: Hashable = None
-    is_reused: bool = False  # whether the result is shared with another call
-    age_ms: int = 0  # the age of a degraded result, else 0
+    __slots__ = ("age_ms", "arguments", "cache_key", "caller", "is_limited", "is_reused", "role", "workspace")
+
+    def __init__(
+        self,
+        workspace: str,
+        caller: str,
+        role: str,
+        arguments: tuple[Any, ...],
+        *,
+        is_limited: bool = True,
+        cache_key: Hashable = None,
+    ) -> None:
+        self.workspace = workspace
+        self.caller = caller
+        self.role = role
+        self.arguments = arguments
+        self.is_limited = is_limited
+        self.cache_key = cache_key
+        self.is_reused = False  # whether the result is shared with another call
+        self.age_ms = 0  # the age of a degraded result, else 0

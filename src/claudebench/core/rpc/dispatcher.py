@@ -97,7 +97,7 @@ class Dispatcher:
                 if command.policy.cache and is_from_client:
                     return await self._run_shared(bound, request, caller)
                 arguments = (request, context)
-                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_from_client)
+                call = PolicyCall(caller.workspace, caller.limit_key, who.role, arguments, is_limited=is_from_client)
                 function = partial(bound.call, request, context)
                 result = await bound.enforcer.run(call, partial(turn.run, function) if turn else function)
                 is_masked = command.right == "read" or who.is_phone  # the reply to an answer contains its task
