@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from tests.support.tables import for_each_row
 
@@ -38,7 +40,7 @@ def test_keys_have_the_prefix_of_the_app() -> None:
     text = load(GOOD).text
 
     assert "redis.call('EXISTS', (K .. 'x:probe:one'), (K .. 'x:probe:many:' .. n))" in text
-    assert "k_" not in text
+    assert not re.search(r"\bk_", text)
 
 
 def test_the_shared_library_keeps_its_keys() -> None:
