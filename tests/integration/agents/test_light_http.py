@@ -80,3 +80,22 @@ async def test_a_connection_is_kept_until_the_server_closes_it() -> None:
 
         assert kept.take() is None
         await connections[1].wait_closed()
+
+
+async def test_a_kept_connection_that_closes_late_counts_as_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the server closes a kept connection as a request leaves, the error is one after which a hook is repeated."""
+    monkeypatch.setattr(light_http, "QUICK_RESPONSE_S", 60)
+    kept = light_http.KeptConnections()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            await reader.readuntil(b"}")
+            writer.write(RESPONSE)
+            await reader.readuntil(b"}")
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/hooks"
+        await asyncio.to_thread(light_http.post, url, b"{}", {}, 60, kept=kept)
+
+        with pytest.raises(ConnectionResetError):
+            await asyncio.to_thread(light_http.post, url, b"{}", {}, 60, kept=kept)

@@ -101,6 +101,8 @@ def post(
             begin_wait(watchdog.end)
             if _is_silent(connection, QUICK_RESPONSE_S):
                 watchdog.start()
+            elif reused and not connection.recv(1, MSG_PEEK):  # as after a reset, a hook is then sent again
+                raise ConnectionResetError("the server has closed the kept connection")
             head, reply = _read_response(connection, until_s)
         is_reusable = b"\r\nconnection: close" not in head.lower()
         return int(head[9:12]), reply  # after `HTTP/1.1 `
