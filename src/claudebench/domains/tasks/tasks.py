@@ -38,10 +38,11 @@ async def create(
 ) -> model.Task:
     """Create a task. It can be claimed as soon as its dependencies are completed and its delay has ended."""
     task = task_to_create(request, context.metadata.correlation_id, context.traceparent, member=context.identity.member)
-    # Tasks with a type skip loop detection: they are function calls, and a program can need many equal ones.
-    with loops.watch(context.caller, [] if request.type else [request]):
-        if not (task.depends_on or task.delay_ms or task.run_at_ms):
-            waiting.expect(context.workspace, task.sig)  # wake a waiting claim early; `sig` names the task's queue
+    if not (task.depends_on or task.delay_ms or task.run_at_ms):
+        waiting.expect(context.workspace, task.sig)  # wake a waiting claim early; `sig` names the task's queue
+    if request.type:  # a function call skips loop detection, because a program can need many equal ones
+        return context.record_change(await tasks.create(context.origin(), task))
+    with loops.watch(context.caller, [request]):
         return context.record_change(await tasks.create(context.origin(), task))
 
 
