@@ -14,6 +14,7 @@ import shutil
 import sqlite3
 import sys
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from multiprocessing.connection import Connection
 from select import select
 from time import monotonic
@@ -65,8 +66,7 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
             jobs.insert(0, _handle_request(journal, handlers, requests, replies))
             last_request_s = monotonic()
 
-        expiry_interval_s = EXPIRE_IF_FULL_S if journal.is_disk_full else EXPIRE_EVERY_S
-        if journal.growth > GROWTH_SHARE or monotonic() - last_expiry_s > expiry_interval_s:
+        if _is_expiry_due(journal, monotonic() - last_expiry_s):
             jobs.append(handlers.expire())
             last_expiry_s = monotonic()
             journal.growth = 0
@@ -76,6 +76,12 @@ def _serve(journal: Journal, handlers: UndoRequests, requests: Connection, repli
             journal.commit()
         if journal.contents.copier.is_due and not jobs:  # scans come first, because they save the source files
             jobs.append(journal.contents.copier.copy_all())
+
+
+def _is_expiry_due(journal: Journal, since_expiry_s: float) -> bool:
+    if journal.growth > GROWTH_SHARE or since_expiry_s > EXPIRE_EVERY_S:
+        return True
+    return since_expiry_s > EXPIRE_IF_FULL_S and journal.is_disk_full
 
 
 def _run_turn(handlers: UndoRequests, job_roots: dict[Iterator[None], bytes]) -> None:
@@ -98,6 +104,10 @@ def main() -> None:
     requests = Connection(0, writable=False)  # standard input
     replies = Connection(1, readable=False)  # standard output
     folder, limits, running_tokens = requests.recv()
+    if sys.platform == "linux":
+        # With this policy, the scan after a call does not take the processor from the agent that continues.
+        with suppress(OSError):  # a container may forbid it
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     os.umask(0o022)  # for directories that an undo creates; the folder's own mode keeps the snapshots private
     folder.mkdir(mode=0o700, exist_ok=True)
     folder.chmod(0o700)
