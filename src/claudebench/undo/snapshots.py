@@ -139,6 +139,12 @@ class Snapshots:
                 since_s = time() - ran_ms / 1000 - LATENCY_S
             self._end(call, since_s=since_s, **options)
 
+    def cancel(self, start: CallStart) -> None:
+        """End the call that began with `start` as not run, if it is open. Its key may also be that of another call."""
+        for call in self.list_open(start.workspace, start.agent):
+            if call.start is start:
+                self._end(call, has_run=False)
+
     async def request(self, name: str, *arguments: object, **options: object) -> Any:
         """Run the `UndoRequests` method `name` in the snapshot process, and return its result or raise its error.
 

@@ -57,6 +57,22 @@ async def test_calls_without_ids_end_by_their_file(agents: RawClient, operator: 
     assert describe_steps(await undo(operator, gemini.name)) == {"one": "remove", "two": "remove"}
 
 
+async def test_a_denial_ends_no_other_call(agents: RawClient, operator: RawClient, shop: Path, ada: Developer) -> None:
+    """Gemini's commands have no ids. A running one keeps its changes when a second one is denied."""
+    gemini = await Developer(agents, shop, "gemini").join()
+    await ada.write("src/auth.py", "leased\n")
+    running: dict[str, Any] = {"tool_name": "run_shell_command", "tool_input": {"command": "touch new.py"}}
+    await gemini.hook("PreToolUse", **running)
+
+    denied = await gemini.hook("PreToolUse", tool_name="run_shell_command", tool_input={"command": "rm src/auth.py"})
+    await list_calls(operator)
+    await run_shell(shop, "touch new.py")
+    await gemini.hook("PostToolUse", **running)
+
+    assert denied["decision"] == "deny"
+    assert describe_steps(await undo(operator, gemini.name)) == {"new.py": "remove"}
+
+
 async def test_a_patch_in_the_shell_is_one_call(agents: RawClient, operator: RawClient, shop: Path) -> None:
     """Codex announces the command and then the patch, and ends only the patch. Later saves belong to neither."""
     codex = await Developer(agents, shop, "codex").join()

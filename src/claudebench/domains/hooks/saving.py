@@ -125,7 +125,7 @@ class CallSaving:
         for call in self.snapshots.list_open(self.start.workspace, self.start.agent):
             is_patch_command = call.start.directories and PATCH_TOOL in call.start.summary
             if is_patch_command and set(call.start.files) == set(self.start.files):
-                self.snapshots.end(self.start.workspace, self.start.agent, call.key, has_run=False)
+                self.snapshots.cancel(call.start)
 
     async def reconsider(self, decision: Decision) -> Decision:
         """Adjust a decision to the result of the snapshot.
@@ -204,4 +204,4 @@ class CallSaving:
 
     def _cancel(self) -> None:
         """End the call as not run, so that no file changes are attributed to it."""
-        self.snapshots.end(self.start.workspace, self.start.agent, name_call(self.request), has_run=False)
+        self.snapshots.cancel(self.start)
