@@ -8,6 +8,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.integration.agent_sessions import AgentSession
 
 from claudebench.core.log.spool import SPOOL_SIZE, Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
@@ -295,3 +296,37 @@ async def test_a_slow_store_does_not_hold_a_denial(tmp_path: Path, monkeypatch: 
         await app.stop()
 
     assert (decided.decision, decided.recorded) == ("deny", False)
+
+
+async def test_an_allowed_call_is_recorded_although_its_server_dies(server: Server) -> None:
+    """An agent need not wait for the store, but its call's event has left the server when the reply arrives."""
+    async with server.client() as client:
+        agent = await AgentSession(client).join()
+        assert await agent.run("ls last") == {}
+        await server.kill()
+
+    await server.start()
+
+    async with server.client() as client:
+        events = (await client.call("event.list", types=["hook.decided"]))["events"]
+    assert [event["payload"]["command"] for event in events] == ["ls last"]
+
+
+async def test_only_a_single_call_is_flushed(server: Server, patient: Connection) -> None:
+    """An event behind another call does not count as safe, because the store may discard it with the socket."""
+    spool = Spool(EventLog(patient, CATALOGUE))
+    assert await send(spool, 0)
+    assert patient._protocol
+    await asyncio.gather(*patient._protocol._loads.values())
+    server.pause_store()
+    earlier = patient.command("PING")
+    queued = send(spool, 1)
+    assert not spool.flush_if_alone(HOME.workspace)
+    server.resume_store()
+    await asyncio.gather(earlier, queued)
+    await eventually(lambda: spool.waiting == 0)
+
+    alone = send(spool, 2)
+
+    assert spool.flush_if_alone(HOME.workspace)
+    await alone

@@ -109,6 +109,11 @@ class Spool:
         reply.add_done_callback(lambda done: self._settle(event, done, result, watch))
         return result
 
+    def flush_if_alone(self, workspace: str) -> bool:
+        """Return whether the event that was just sent will reach the store even if this process is killed now."""
+        is_only_event = self._in_flight == 1 and not self._waiting
+        return is_only_event and self._log.connection.at(workspace).flush_if_alone()
+
     async def replay(self) -> None:
         """Send waiting events again, oldest first, until cancelled."""
         while True:

@@ -180,6 +180,10 @@ class Connection:
             finally:
                 watch.timer.cancel()
 
+    def flush_if_alone(self) -> bool:
+        """Hand the only call without a reply to the kernel now. Return False if there are others, or if that fails."""
+        return self._protocol is not None and self._protocol.flush_if_alone()
+
     def was_silent(self, within_s: float) -> bool:
         """Return whether a reply was overdue, or the store disconnected, within the last `within_s` seconds."""
         return self._protocol is None or self._protocol.was_silent(within_s)

@@ -291,6 +291,14 @@ class RespProtocol(StoreSocket):
                 self._timeout_handle = self.loop.call_later(CHECK_TIMEOUTS_EVERY_S, self._check_timeouts)
         return call.future
 
+    def flush_if_alone(self) -> bool:
+        """Write the only call without a reply now, and return whether the kernel has all of it."""
+        # A store that cannot deliver an earlier call's reply closes the socket, and discards the unread calls.
+        if len(self.calls) != 1 or not self._transport:
+            return False
+        self._write()
+        return not self._buffer and not self._transport.get_write_buffer_size()
+
     def pause_writing(self) -> None:
         self._writable = False
 

@@ -282,11 +282,12 @@ async def pre_tool(  # noqa: PLR0917 - the services
     fields = _decision_payload(request, summary, verdict if is_waived else decision, rule_set.version, took_us)
     payload = _encode(fields | {"decision": "allow", "wouldBe": verdict.decision} if is_waived else fields)
     stored = spool.send(_origin(context, request), "hook.decided", _subject(request), payload, decision.decision)
-    recorded = await (stored if decision.decision == "allow" else _wait_briefly(stored))
-    reply = _decision_reply(decision, rule_set.version, recorded=recorded)
+    # An agent's own format has no `recorded`, so it is enough that the event will outlive this server.
+    must_wait = context.caller.transport != "hooks" or not spool.flush_if_alone(context.workspace)
+    recorded = must_wait and await (stored if decision.decision == "allow" else _wait_briefly(stored))
+    reply = _decision_reply(decision, rule_set.version, budget.warnings, recorded=recorded)
     if decision.rule_id == HALTED:
         reply.stop = explain_stop(halts, context) or await _stop_at_budget(request, context, budget.reached)
-    reply.warnings += budget.warnings
     return reply
 
 
@@ -312,7 +313,7 @@ async def permission_request(
         # Take the snapshot again: the call has not run yet, so it did not make the changes during the wait.
         author = name_author(request, context)
         for waiting in snapshots.list_open(context.workspace, author):
-            snapshots.end(context.workspace, author, waiting.key, has_run=False)
+            snapshots.cancel(waiting.start)
             if answer.decision == "allow":
                 await snapshots.begin(waiting.key, waiting.start)
     return answer
@@ -516,7 +517,9 @@ def _decision_payload(
     }
 
 
-def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -> requests.HookDecision:
+def _decision_reply(
+    decision: Decision, rules_version: str, budget_warnings: Sequence[str], *, recorded: bool
+) -> requests.HookDecision:
     """Convert a decision to the hook's reply. For `ask`, the reason is worded for the user's approval dialog."""
     reason = describe_for_dialog(decision) if decision.decision == "ask" else decision.reason
     return requests.HookDecision(
@@ -524,7 +527,7 @@ def _decision_reply(decision: Decision, rules_version: str, *, recorded: bool) -
         decision=decision.decision,
         recorded=recorded,
         rules_version=rules_version,
-        warnings=list(decision.warnings),
+        warnings=[*decision.warnings, *budget_warnings],
         reason=UNSET if reason is None else reason,
         rule_id=UNSET if decision.rule_id is None else decision.rule_id,
         modified=UNSET if decision.modified is None else decision.modified,
