@@ -54,7 +54,7 @@ GIT_FAULTS: dict[str, tuple[object, str, Any]] = {
 @pytest.fixture(params=["inotify", "scan"])
 def _watching(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "scan":
-        monkeypatch.setattr(watcher, "LOCAL", frozenset())
+        monkeypatch.setattr(watcher, "is_on_local_disk", lambda _: False)
 
 
 def run_seeds(

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 from zlib import crc32
 
 from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.machine.file_systems import is_on_local_disk
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -134,10 +135,11 @@ class Transcript:
         self.state: dict[str, Any] = {}  # what the reader's `parse` keeps between lines
         self.has_more = False  # whether the last `read` stopped at a size limit, so that more lines may follow
         self._read_version: tuple[int, ...] = ()  # of the file, when it was last read to its end
+        self._is_on_local_disk: bool | None = None  # known after the first read
 
     def is_unchanged(self) -> bool:
-        """Return whether `read` would find nothing new, without opening the file."""
-        if not self._read_version:  # this runs on the event loop, and an unread path could be on a hung drive
+        """Return whether `read` would certainly find nothing new, without opening the file."""
+        if not (self._read_version and self._is_on_local_disk):  # this runs on the event loop, and a drive can hang
             return False
         try:
             return _version_of(os.stat(self.path)) == self._read_version  # noqa: PTH116 - pathlib is slow to import
@@ -186,6 +188,8 @@ class Transcript:
                 self.has_more = self.offset >= end or len(records) >= REQUESTS_MAX // 2
             self.checksum = self._tail_checksum(file.fileno())
             self._read_version = () if self.has_more else _version_of(status)
+        if self._is_on_local_disk is None:
+            self._is_on_local_disk = is_on_local_disk(os.fsencode(os.path.realpath(self.path)))
         return records
 
     def _tail_checksum(self, descriptor: int) -> int:

@@ -13,12 +13,11 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, NamedTuple
 
+from claudebench.machine.file_systems import is_on_local_disk
 from claudebench.undo.journal import is_within
 
 FULL_SCAN_EVERY_S = 300.0  # finds writes through memory mappings and other hard links, which cause no event
 WATCHES_SHARE = 0.25  # of the user's inotify limit, since editors and build tools need the rest
-# Local file systems. On others, another machine can write without causing an event.
-LOCAL = frozenset({"ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs", "overlay"})
 
 
 class WatchedTree(NamedTuple):
@@ -72,7 +71,7 @@ class TreeWatcher:
         if is_watched and not force_scan:
             return changed
         has_watches = self._watches_max > 0 and root not in self._too_large
-        if has_watches and inode and _find_file_system(root) in LOCAL:
+        if has_watches and inode and is_on_local_disk(root):  # another machine's write causes no event
             self._roots[root] = WatchedTree(inode, monotonic())
         else:
             self._roots.pop(root, None)
@@ -123,14 +122,3 @@ class TreeWatcher:
             elif directory := self._directories.get(event.wd):
                 changed.add(b"%b/%b" % (directory, os.fsencode(event.name)) if event.name else directory)
         return changed
-
-
-def _find_file_system(path: bytes) -> str:
-    """Return the type of the file system that holds a path, such as `ext4`, or ''."""
-    type_by_mount = {}
-    for line in Path("/proc/self/mounts").read_bytes().splitlines():
-        _device, escaped_mount, file_system, *_ = line.split()
-        mount = escaped_mount.replace(rb"\040", b" ").rstrip(b"/")
-        type_by_mount[mount] = file_system.decode()
-    innermost_mount = max((mount for mount in type_by_mount if is_within(path, mount)), default=b"")
-    return type_by_mount.get(innermost_mount, "")

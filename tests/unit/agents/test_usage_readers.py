@@ -146,6 +146,28 @@ def test_copilot_is_counted_before_an_event_names_its_transcript(tmp_path: Path)
     assert counts == [(10, 60, 30, 9, "child")]
 
 
+def test_copilots_transcript_is_expected_before_it_exists(tmp_path: Path) -> None:
+    """Copilot can run its first hooks before it creates the transcript, which must then be read again later."""
+    (tmp_path / "session-state/main").mkdir(parents=True)
+
+    assert read("copilot", copilot_home=str(tmp_path), session_id="main") == [{"unknown": MISSING}]
+    assert read("copilot", copilot_home=str(tmp_path), session_id="grandchild", parent_agent_id="child") == []
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_only_a_local_transcript_is_checked_without_a_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_local: bool
+) -> None:
+    """A transcript on a network drive never counts as unchanged, because that check would block the event loop."""
+    monkeypatch.setattr("claudebench.agents.transcripts.is_on_local_disk", lambda _: is_local)
+    reader = find_reader("codex")
+    assert reader
+    transcript = Transcript(write(tmp_path / "session.jsonl", {}), reader)
+    transcript.read()
+
+    assert transcript.is_unchanged() == is_local
+
+
 def claude_reply(name: str, **more: object) -> dict[str, Any]:
     """Return a line with a reply of the model `main`."""
     usage = {"input_tokens": 3, "cache_read_input_tokens": 40, "output_tokens": 7, **more}

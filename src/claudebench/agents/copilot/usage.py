@@ -22,8 +22,9 @@ def find_transcripts(event: dict[str, Any]) -> list[str]:
     if isinstance(path, str):
         return [path]
     session = event.get("parent_agent_id") or event.get("session_id")
-    path = f"{event.get('copilot_home')}/session-state/{session}/events.jsonl"
-    return [path] if os.path.exists(path) else []  # noqa: PTH110 - the parent can be another subagent
+    # The parent can be another subagent, which has no folder. The file itself appears only after the first hooks.
+    folder = f"{event.get('copilot_home')}/session-state/{session}"
+    return [f"{folder}/events.jsonl"] if os.path.exists(folder) else []  # noqa: PTH110 - never raises
 
 
 def parse(record: Any, _state: dict[str, Any]) -> Iterator[ModelRequest]:
