@@ -8,6 +8,7 @@ import pytest
 from tests.clients.agents import shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import scratch_repository
+from tests.support.git import git
 
 from claudebench.machine.workspace import find_workspace
 
@@ -76,3 +77,15 @@ async def test_claudes_last_words_do_not_strand_its_work(user: User, server: Ser
     assert asked["question"]["text"] == doubt
     assert landed["status"] == "completed"
     assert landed["result"]["files"] == ["option.py"]
+
+
+async def test_a_last_message_replaces_a_reported_reason(user: User, server: Server) -> None:
+    """The commit gets the message that the prompt asks for, also if the agent has called `finish_task` before."""
+    scratch_repository(user.repository)
+    agent = "claude-code"
+    report = tool(agent, "finish_task", outcome="completed", summary="No approval was needed")
+    async with server.client(workspace=find_workspace(user.repository), token=server.operator_token) as client:
+        await client.call("task.create", text="An option")
+        await work(user, agent, shell(agent, "touch option.py"), report, "Add the option\n\nIt is off by default.")
+
+    assert git(user.repository, "log", "-1", "--format=%s", "claudebench/landed") == "Add the option"

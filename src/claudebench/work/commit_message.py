@@ -32,7 +32,7 @@ CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066
 CONVENTIONAL_SUBJECT = re.compile(r"(feat|fix|docs|style|refactor|perf|test|build|ci|chore|revert)(\(.+\))?!?: \S")
 CHAT = re.compile(
     r"(I|I['\u2019]\w+|Here|Done|Perfect|Great|Sure|OK|Okay|All (\d+ )?(tests|checks|done)|Summary|The task)\b(?![/-])"
-    r"|#+ |[-*>|] |```|.*[:!?]$"
+    r"|(What (has |I )?changed|Changes made)$|#+ |[-*>|] |```|.*[:!?]$"
 )
 """A first line that addresses the user, or begins a Markdown report."""
 MESSAGE_HEADING = re.compile(r"(?im)^(?:[#* ]*commit message[*]*|.{0,200}\bcommit message[*]*:[*]*) *\n")
@@ -40,6 +40,7 @@ REPLY_HEADING = re.compile(r"(?m)^[#* ]*Reply[*]*:[*]*")
 FENCED_MESSAGE = re.compile(r"```[\w-]*\n(.*?)\n```(?!.*```)", re.DOTALL)
 PREAMBLE = re.compile(r".*[.!:]\n\n(---+\n+)?")
 """A remark such as `All tests pass.`, with which a model often begins its last message."""
+REPORTS_PROGRESS = re.compile(r"\b(pass(es|ed|ing)?|green|done|complete|finished|in place|ready|works)\b")
 MARKDOWN_EMPHASIS = re.compile(
     r"(?m)(?P<code>```(?s:.*?)```|`[^`\n]+`|^(?: {4}|\t).*)"
     r"|^#{2,6} +"
@@ -48,7 +49,8 @@ MARKDOWN_EMPHASIS = re.compile(
 """A heading's marker or bold text. Code matches first, so that it can be kept as it is."""
 CLOSING_OFFER = re.compile(
     r"(?m)(^|(?<=[.!?] ))"
-    r"(Want me to|(Do you|Would you) (also )?(want|like)|(Should|Shall) I|Let me know if|(Is there a|A)nything else)\b"
+    r"(Want me to|(Do you|Would you) (also )?(want|like)|(Should|Shall) I|Let me know if"
+    r"|(Is there a|A)nything else(?=[^.!\n]{0,300}\?))\b"
     r"((?![.!?]\s|\n\n)[\s\S]){0,300}\Z"
 )
 """A last sentence such as `Want me to add a test?`."""
@@ -109,7 +111,17 @@ def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> s
     # A report's heading or code sample can follow a remark too, so a subject needs more evidence here.
     rest = message[preamble.end() :]
     found = _read_message(rest, style, is_log=True)
-    return found if CONVENTIONAL_SUBJECT.match(found) or rest[:1].isalpha() else ""
+    if CONVENTIONAL_SUBJECT.match(found):
+        return found
+    # Any other sentence may itself be the subject, with a full stop that the project does not use.
+    is_remark = CHAT.match(preamble[0].partition("\n")[0]) or REPORTS_PROGRESS.search(preamble[0])
+    return found if is_remark and rest[:1].isalpha() else ""
+
+
+def has_full_message(summary: str) -> bool:
+    """Return whether a summary has a commit message that cannot be mistaken for a short remark."""
+    message = find_message(summary, CommitStyle())
+    return "\n" in message or bool(CONVENTIONAL_SUBJECT.match(message))
 
 
 def _read_message(message: str, style: CommitStyle, *, is_log: bool) -> str:

@@ -86,6 +86,15 @@ def test_hostile_bodies_are_harmless() -> None:
         ("Reply: I cannot do that. Why not this?", "", False),
         ("There are two logins.\n\nWhich one do you mean?", "", True),
         ("I couldn't finish, because the key is missing.", "", True),
+        ("Which database should I use?\n\n1. PostgreSQL\n2. SQLite", "", True),
+        ("Need a choice\n\nWhich database do you use?", "Need a choice\n\nWhich database do you use?", True),
+        ("**Decision needed**\n\nShould I drop the table?", "Decision needed", True),
+        ("Missing key\n\nI cannot proceed without it.", "Missing key\n\nI cannot proceed without it.", True),
+        ("Blocked: no credentials", "Blocked: no credentials", True),
+        ("Fix the login\n\nIt hung. Want me to add a test?", "Fix the login\n\nIt hung.", False),
+        ("The fix is in place.\n\nFix the login\n\nIt hung.", "Fix the login\n\nIt hung.", False),
+        ("Everything is in place.\n\nWhat changed\n\n- the login", "", False),
+        ("Fix the crash.\n\nThe parser indexed an empty list\n\nAdd a test.", "", False),
     ],
 )
 def test_a_last_message_is_a_commit_message_or_chat(last_message: str, message: str, *, is_waiting: bool) -> None:
@@ -103,6 +112,8 @@ def test_a_last_message_is_a_commit_message_or_chat(last_message: str, message: 
         ("It hung.\n\nWant me to add a test?\n\nAcked-by: A", "It hung.\n\nAcked-by: A"),
         ("Pass **kwargs to **/a/** and `a **bc** d`.\n\n```\n## a\n```\n\n    a **bc** d", None),
         ("Should I retry? The FAQ now answers that.", None),
+        ("Accept 1 to 65535. Anything else raises ValueError.", None),
+        ("It hung. Anything else that you need?", "It hung."),
     ],
 )
 def test_a_body_has_no_chat(written: str, body: str | None) -> None:

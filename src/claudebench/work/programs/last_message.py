@@ -1,19 +1,21 @@
 """Recognises an agent that asks or gives up in its last message, instead of calling `finish_task`.
 
-The patterns cover plain English cases. A false positive only makes the task wait for its user.
+The patterns cover plain English cases. A false positive only makes the task wait for its user, whereas a miss can
+submit unfinished work. The patterns therefore also apply to a text that looks like a commit message.
 """
 
 from __future__ import annotations
 
 import re
 
-from claudebench.work.commit_message import CommitStyle, find_message, split_offer, split_reply
+from claudebench.work.commit_message import has_full_message, split_offer, split_reply
 from claudebench.work.model import SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, fit
 from claudebench.worker.job import to_utf8
 
 GIVES_UP = re.compile(
     r"\bI( cannot| can't| could not| couldn't|( am|'m| was) (unable|not able) to| wasn't able to) "
     r"(complete|finish|continue|proceed|do|implement|fix)\b|\bI (give up|need (you|your|a decision))\b"
+    r"|\A(Blocked ?[:-]|(Unable to|Could not|Cannot) (complete|finish|proceed)\b)"
 )
 OFFERS_MORE = re.compile(r"(?i)anything else|(me to|I) also|also (like|want) me")
 CLAIMS_SUCCESS = re.compile(
@@ -23,13 +25,11 @@ ASKS_FOR_DECISION = re.compile(r"\b(or|instead|continue|proceed|go ahead)\b")
 
 
 def needs_user(last_message: str) -> bool:
-    """Return whether a message that is no commit message gives up, or ends with a question."""
+    """Return whether a message gives up, or begins or ends with a question."""
     text, _ = split_reply(_without_middle(last_message, SUMMARY_BYTES_MAX).replace("\u2019", "'"))
-    if GIVES_UP.search(text.partition("\n")[0]):
-        return True
-    if find_message(text, CommitStyle()):
-        return False
-    return _ends_with_question(text.replace("**", "").rstrip("*")) or bool(GIVES_UP.search(text))
+    text = text.replace("**", "").rstrip("*")
+    first_line = text.partition("\n")[0]  # a list of options can follow a question
+    return bool(GIVES_UP.search(text)) or _ends_with_question(first_line) or _ends_with_question(text)
 
 
 def as_question(last_message: str) -> str:
@@ -40,7 +40,8 @@ def as_question(last_message: str) -> str:
 def _ends_with_question(text: str) -> bool:
     report, offer = split_offer(text)
     # "Want me to drop the table?" is optional only if the task is already done.
-    is_optional = CLAIMS_SUCCESS.search(report) and not ASKS_FOR_DECISION.search(offer)
+    is_done = CLAIMS_SUCCESS.search(report) or has_full_message(report)
+    is_optional = is_done and not ASKS_FOR_DECISION.search(offer)
     if is_optional or not offer.endswith("?"):
         text = report
     last_line = text.rpartition("\n")[2]

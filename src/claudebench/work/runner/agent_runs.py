@@ -12,7 +12,13 @@ import msgspec
 from claudebench.agent_choice import is_same_agent, split_agent
 from claudebench.identity import OWNER, member_of
 from claudebench.work.change import ChangeState
-from claudebench.work.commit_message import find_message, split_reply, without_chat, without_task_trailer
+from claudebench.work.commit_message import (
+    find_message,
+    has_full_message,
+    split_reply,
+    without_chat,
+    without_task_trailer,
+)
 from claudebench.work.git import OWN_IDENTITY
 from claudebench.work.instructions import last_number
 from claudebench.work.merge_queue.changes import describe_change
@@ -83,12 +89,20 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
 
 def _read_summary(job: Job, ending: Ending) -> str:
     """Return an agent's summary, or else the end of a program's output."""
-    written = ending.report.get("summary") or ending.answer
+    written = _choose_summary(ending.report.get("summary") or "", ending.answer)
     text = written or ending.output
     bytes_max = SUMMARY_BYTES_MAX if written else SHORT_BYTES_MAX
     if fit(text, bytes_max) != text:  # screening would not recognise a secret that the cut has split
         text = job.mask(text)
     return fit(text, bytes_max, keep_end=not written)
+
+
+def _choose_summary(reported: str, last_message: str) -> str:
+    """Return the summary of `finish_task`, unless it is only a reason and a commit message has followed it."""
+    _, reply = split_reply(reported)
+    if reply or has_full_message(reported):
+        return reported
+    return last_message if has_full_message(last_message) else reported or last_message
 
 
 async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summary: str, start: str) -> str:
