@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
@@ -19,6 +20,7 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.domains.traces.model import TraceSpan
 from claudebench.domains.traces.traces import PartSpans, TraceReader, encode_query
 from claudebench.errors import NotFound, Unauthorized
+from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -143,6 +145,26 @@ async def test_the_command_line_shows_the_trace_of_a_task(asking: RawClient, sha
     assert " · task.create · " in shown.out.splitlines()[0]
     assert "event      task.created t-1" in shown.out
     assert "(task.comment" in shown.err
+
+
+async def test_a_waiting_claim_is_not_the_trace_of_a_task(asking: RawClient, shared: Server, tmp_path: Path) -> None:
+    """The command shows the creation of a task, although the claim that got the task began earlier."""
+    await asking.call("system.register", instanceId="ada", roles=[])
+    async with shared.client(workspace=workspace_of(asking)) as worker:
+        claiming = asyncio.create_task(worker.call("task.claim", instanceId="ada", waitMs=30_000))
+
+        async def is_waiting() -> bool:
+            return bool((await asking.call("trace.list", about="task.claim"))["traces"])
+
+        await eventually(is_waiting)
+        await asking.call("task.create", text="Fix login")
+        assert (await claiming)["claimed"]
+
+    shown = await run_command(
+        tmp_path, "server", "trace", "t-1", "--url", shared.url, "--workspace", workspace_of(asking)
+    )
+
+    assert " · task.create · " in shown.out.splitlines()[0]
 
 
 async def test_the_page_of_an_event_leads_to_its_trace(asking: RawClient, shared: Server) -> None:

@@ -79,13 +79,15 @@ def trace(about: str, url: str, workspace: str | None, token_file: Path | None, 
 
 def _show_first_trace(client: TerminalClient, about: str, traces: list[TraceSummary], *, json: bool) -> None:
     """Show the oldest of the traces about a subject, and list a few of the others."""
-    first, *others = sorted(traces, key=lambda trace: trace.begin_us)
+    # A waiting claim begins before the creation of the task that it gets.
+    first, *others = sorted(traces, key=lambda trace: (trace.name == "task.claim", trace.begin_us))
     _show_trace(client, {"id": first.id, "around": f"{first.begin_us // 1000}-0"}, json=json)
     if json:
         return
     for other in others[:OTHERS_MAX]:
         what = " · ".join(describe_summary(other))
-        output.print_note(f"also about {about}: claudebench server trace {other.id[:ID_LENGTH]}  ({what})")
+        command = f"claudebench server trace {other.id[:ID_LENGTH]} --workspace {other.workspace}"
+        output.print_note(f"also about {about}: {command}  ({what})")
 
 
 def _show_trace(client: TerminalClient, params: dict[str, Any], *, json: bool) -> None:
