@@ -51,8 +51,8 @@ results. Figures marked *claimed* come from the [2025 assessment](../assessment.
 `claudebench bench` measures the throughput and latency of individual commands. Rates and CPU times include waiting for
 the [SQL record](../explanation/record.md) to catch up.
 
-- *Ratio* is a row's rate divided by the first row's. The first row is the baseline: the store (Valkey or Redis) runs a
-  script with no server involved.
+- *Ratio* is a row's rate divided by the first row's in the same round. Each column is the median of the rounds. The
+  first row is the baseline: the store (Valkey or Redis) runs a script with no server involved.
 - *Server* and *store* are the CPU time that each spends on one request, summed over its processes.
 - *Floor* means that a result meets the minimum requirement. *Goal* means that it also meets the higher target.
 
