@@ -17,7 +17,7 @@ from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript, LuaSource
 from claudebench.domains.tasks.lost_tasks import ACCEPT
-from claudebench.errors import Conflict, Unauthorized
+from claudebench.errors import Conflict, NotFound, Unauthorized
 from claudebench.testing import Server, eventually, serve
 from claudebench.testing.store import Store
 
@@ -100,6 +100,8 @@ async def test_lost_tasks_are_created_again_once(server: Server, client: RawClie
     client.abort()
 
     assert "has lost changes of workspace default" in await eventually(lambda: reported(server))
+    with pytest.raises(NotFound, match="was lost"):
+        await client.call("task.get", id="t-4")
     shown = await loss(server)
     for line in ("t-1\tcompleted\tin_progress\truns again", "t-3\tcancelled\tpending", "t-5\tcompleted\tlost"):
         assert line in shown.out

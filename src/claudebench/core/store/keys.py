@@ -68,8 +68,8 @@ KEYS: dict[str, Key] = {
             "`deletedVersion`: the highest version of any deleted shared value. `etcd:KIND`: the last etcd revision "
             "written to the log. `floor`, `roleFloor`: lower bounds for new epochs, versions and terms. `run`, "
             "`runMs`, `fork`: the current store process, and the time and log position at which it took over. "
-            "`raisedRun`: the last store process for which numbers were skipped. `lossFrom`, `lossCertain`: the last "
-            "reported loss. `test`: lets tests set the clock.",
+            "`raisedRun`: the last store process for which numbers were skipped. `skipped`: the last 20 such ranges. "
+            "`lossFrom`, `lossCertain`: the last reported loss. `test`: lets tests set the clock.",
         ),
         Key(
             "loss",

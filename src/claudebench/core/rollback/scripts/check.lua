@@ -15,6 +15,7 @@ local ORIGIN_MS = 1735689600000
 local PER_MS = 50
 local FLOOR_MAX = 9e13
 local FLOOR_STEP = 1000000
+local SKIPPED_MAX = 20
 local OVERLAP_MS = 15000 -- after a planned Sentinel failover, the old primary accepts writes for about 10 s
 local has_log = not string.find(K, '{_}', 1, true)
 local counter_key = has_log and k_meta or k_numbers
@@ -63,10 +64,20 @@ local function raise_floor(field)
   redis.call('HSET', k_meta, field, floor)
 end
 
+-- Remembers the last SKIPPED_MAX ranges of task numbers that were lost or skipped, so that `task.get` can explain them.
+local function record_skipped(first, last)
+  local ranges = cmsgpack.unpack(redis.call('HGET', k_meta, 'skipped') or cmsgpack.pack({}))
+  ranges[#ranges + 1] = {first, last}
+  if #ranges > SKIPPED_MAX then table.remove(ranges, 1) end
+  redis.call('HSET', k_meta, 'skipped', cmsgpack.pack(ranges))
+end
+
 -- Moves numbers, epochs and lock terms past all that may have been lost. `skip` is added once for each store process.
 local function raise_counters()
+  local first_skipped = last_number + 1
   last_number = math.max(last_number, tonumber(number))
   if raised_run ~= run then last_number = last_number + skip end
+  if has_log and last_number >= first_skipped then record_skipped(first_skipped, last_number) end
   redis.call('HSET', counter_key, counter, last_number)
   redis.call('HSET', k_meta, 'raisedRun', run)
   raise_floor('floor')

@@ -4,8 +4,8 @@
 -- KEYS  task meta done comments children waits stuck
 -- ARGV  n
 -- Returns {doc, row, result, error, text, metadata, description, arguments, open dependencies, progress, comments, up
--- to CHILDREN_MAX children, the tasks that wait for this one}; fails with NOT_FOUND and the reason `unknown` or `gone`,
--- with the status of a task that was completed.
+-- to CHILDREN_MAX children, the tasks that wait for this one}; fails with NOT_FOUND and the reason `unknown`, `lost` or
+-- `gone`, with the status of a task that was completed.
 local CHILDREN_MAX = 100
 local DOC = 1
 local ROW = 2
@@ -24,6 +24,12 @@ if fields[DOC] then
 end
 if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then
   return refuse(NOT_FOUND, 'there is no such task', 'reason', 'unknown')
+end
+for _, range in ipairs(cmsgpack.unpack(redis.call('HGET', k_meta, 'skipped') or cmsgpack.pack({}))) do
+  if range[1] <= tonumber(n) and tonumber(n) <= range[2] then
+    return refuse(NOT_FOUND, 'the task was lost when the store lost changes, or never existed; ' ..
+      'run: claudebench data loss', 'reason', 'lost')
+  end
 end
 local completed = redis.call('GETBIT', k_done, n) == 1
 return refuse(NOT_FOUND, 'the task was deleted, or finished long ago; read old tasks with `archived`', 'reason', 'gone',
