@@ -110,6 +110,7 @@ def loss(client: TerminalClient, recreate: bool, accept: bool, code: str, json: 
     else:
         for workspace_loss in result["losses"]:
             _print_loss(workspace_loss)
+        output.print_text("more tasks may be affected: the SQL record can miss the last changes before a loss")
         if any(task["now"] == "lost" and task["before"] in {"pending", "in_progress"} for task in tasks):
             output.print_text("to create the unfinished lost tasks again: claudebench data loss --recreate")
         output.print_text(f"to accept the loss, and end its report: claudebench data loss --accept {result['code']}")

@@ -2926,7 +2926,10 @@ class WorkerPause(ApiType, kw_only=True):
 
 
 class WorkspaceLoss(ApiType, kw_only=True):
-    """The loss in one workspace: its changes after position `after`. `problem` is why `tasks` could not be read."""
+    """The loss in one workspace: its changes after position `after`.
+
+    `tasks` can be incomplete, because it comes from the SQL record, which lags. `problem` is why it could not be read.
+    """
 
     workspace: str
     certain: bool

@@ -126,7 +126,10 @@ class LostTask(msgspec.Struct):
 
 
 class WorkspaceLoss(msgspec.Struct):
-    """The loss in one workspace: its changes after position `after`. `problem` is why `tasks` could not be read."""
+    """The loss in one workspace: its changes after position `after`.
+
+    `tasks` can be incomplete, because it comes from the SQL record, which lags. `problem` is why it could not be read.
+    """
 
     workspace: str
     certain: bool
