@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 FAILURE_CHARS_MAX = 2000  # the summary has the whole traceback
 OBJECTS_PER_COLLECTION = 20_000  # as in a server
+# Set if `claudebench work` runs these tests. They would connect each client to that server instead of a test's.
+WORKER_VARIABLES = ("EPOCH", "IN_SANDBOX", "TASK", "TOKEN", "URL", "WORKSPACE")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
@@ -59,6 +61,8 @@ def pytest_configure(config: pytest.Config) -> None:
         folder = TemporaryDirectory(prefix="claudebench-config-")
         config.add_cleanup(folder.cleanup)
         os.environ["XDG_CONFIG_HOME"] = folder.name
+        for name in WORKER_VARIABLES:
+            os.environ.pop(f"CLAUDEBENCH_{name}", None)
         config.add_cleanup(leftovers.mark_run())
         compile_dir(Path(claudebench.__file__).parent, quiet=2)
 

@@ -243,6 +243,7 @@ FIELDS = {
     "depends_on": OptionField("dependsOn", _strings),
     "labels": OptionField("labels", _strings),
 }
+RETRY_OPTIONS = ("retries", "retry_delay_s", "timeout_s")
 
 
 class TaskFunction(Generic[Arguments, Returned, Result]):
@@ -370,6 +371,12 @@ class TaskFunction(Generic[Arguments, Returned, Result]):
         changed = copy(self)
         changed._options = {**self._options, **options}  # noqa: SLF001 - of the same class
         return changed
+
+    @property
+    def retry_policy(self) -> dict[str, int]:
+        """The fields of `task.create` that `retries`, `retry_delay_s` and `timeout_s` set."""
+        options = self._options.items()
+        return {FIELDS[name].name: FIELDS[name].convert(value) for name, value in options if name in RETRY_OPTIONS}
 
     def enqueue(self, /, *args: Arguments.args, **arguments: Arguments.kwargs) -> EnqueuedTask[Result]:
         """Create a task that calls this function with these arguments.

@@ -50,7 +50,7 @@ from claudebench.worker.threads import format_stack
 from claudebench.worker.watchdog import Watchdog
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.calls import BatchCall
@@ -115,12 +115,14 @@ class TaskLoop:
         concurrency: int = 1,
         roles: Sequence[str] = (),
         types: Sequence[str] = (),
+        retry_policies: Mapping[str, Mapping[str, int]] = {},
         from_members: Sequence[str] = (),
         agents: Sequence[str] = (),
     ) -> None:
         """Create a loop that runs up to `concurrency` (1 to 1000) jobs at once.
 
-        No other process may use `instance_id`: it would take over the tasks.
+        No other process may use `instance_id`: it would take over the tasks. `retry_policies` has the
+        defaults for scheduled tasks, by type.
         """
         self._client = client
         self._instance_params = {"instanceId": instance_id}
@@ -143,6 +145,8 @@ class TaskLoop:
         }
         if types:
             self._registration["types"] = list(types)
+        if retry_policies:
+            self._registration["retryPolicies"] = retry_policies
         if agents:
             self._registration["agents"] = list(agents)
         if from_members:

@@ -247,6 +247,7 @@ class Worker:
                 roles=self.roles,
                 from_members=self.from_members,
                 types=sorted(self._functions),
+                retry_policies={type_: function.retry_policy for type_, function in self._functions.items()},
             )
             loop.stop_within_s = stop_within_s
             if self._owns_process:

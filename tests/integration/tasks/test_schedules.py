@@ -5,6 +5,7 @@ To let a run become due, the tests move the time of the next run in the store in
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 import signal
@@ -18,6 +19,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
 
+from claudebench import Job, Worker
 from claudebench.cli.commands.schedule import find_local_zone
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
@@ -152,3 +154,36 @@ async def test_the_schedule_commands(shared: Server, tmp_path: Path) -> None:
     assert "triggered\tt-1" in shown
     assert (await run("remove", "nightly")).code == 0
     assert "no schedule nightly" in (await run("remove", "nightly")).err
+
+
+async def test_a_scheduled_task_follows_its_function(shared: Server) -> None:
+    """It gets the retry policy of the latest worker's decorator, except for what its schedule sets."""
+    workspace = uuid4().hex
+
+    async def start_and_stop_worker(**options: Any) -> None:
+        worker = Worker(url=shared.url, workspace=workspace)
+
+        @worker.task(**options)
+        def pay(job: Job) -> None: ...
+
+        running = asyncio.create_task(worker.run_async())
+        async with worker.async_client:
+            task = await pay.enqueue_async()
+            await task.result_async()
+        running.cancel()
+        await asyncio.wait([running])
+
+    async def run_schedule(**fields: int) -> tuple[int, int | None]:
+        template = {"text": "Pay", "type": "pay", **fields}
+        await client.call("schedule.create", name="pay", every="1d", task=template, replace=True)
+        run = await client.call("schedule.trigger", name="pay")
+        task = await client.call("task.get", id=run["taskId"])
+        return task["maxAttempts"], task.get("timeoutMs")
+
+    async with shared.client(workspace=workspace) as client:
+        await start_and_stop_worker(retries=0, timeout_s=300)
+        assert await run_schedule() == (1, 300_000)
+        assert await run_schedule(maxAttempts=3) == (3, 300_000)
+
+        await start_and_stop_worker()
+        assert await run_schedule() == (3, None)

@@ -27,9 +27,9 @@ from claudebench.client.generated.types import (
     ScreeningFinding, SeriesRecord, SessionContext, SessionDetails, SessionList, SessionTimeline, SetPauseResult,
     StateDeletion, StateEntry, StateKeys, StateWritten, SwitchSteps, SwitchoverResult, TakenInstructions, TakenTask,
     Task, TaskAssignResult, TaskBacklog, TaskClaimResult, TaskComment, TaskCounts, TaskDeleteResult, TaskExplanation,
-    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskToken, Todo,
-    TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnapprovedText, UndoDiff, UndoPlan, UndoStatus,
-    UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
+    TaskFinishResult, TaskHistory, TaskOffer, TaskOutput, TaskOverview, TaskPage, TaskReportResult, TaskRetryPolicy,
+    TaskToken, Todo, TodoChange, TodoLists, TraceList, TraceTree, TurnAdvice, UnapprovedText, UndoDiff, UndoPlan,
+    UndoStatus, UnregisterResult, UsageCounted, UsageList, UserPromptResult, Vote, VoteList, VoteResult, WakeState,
     WebhookAddResult, WebhookDetails, WebhookPage, WebhookRemoveResult, WebhookRotateResult, WebhookTestResult,
     WorkspaceNames, WorkspaceState, WriterComment,
 )
@@ -1170,16 +1170,17 @@ class AsyncSystemCommands(AsyncCommandGroup):
 
     async def register(
         self, instance_id: str, roles: Sequence[str], *, types: Sequence[str] | None = None,
-        from_members: Sequence[str] | None = None, agents: Sequence[str] | None = None, capacity: int | None = None,
-        dead_after_ms: int | None = None, boot_id: str | None = None, capabilities: Any = None,
-        metadata: Mapping[str, Any] | None = None, **options: Unpack[CallOptions],
+        retry_policies: Mapping[str, TaskRetryPolicy] | None = None, from_members: Sequence[str] | None = None,
+        agents: Sequence[str] | None = None, capacity: int | None = None, dead_after_ms: int | None = None,
+        boot_id: str | None = None, capabilities: Any = None, metadata: Mapping[str, Any] | None = None,
+        **options: Unpack[CallOptions],
     ) -> RegisterResult:
         """Register an instance and return the tasks that it holds. A new `boot_id` releases its last process's tasks.
         """
         return await self._run(
             "system.register", RegisterResult, options, instanceId=instance_id, roles=roles, types=types,
-            fromMembers=from_members, agents=agents, capacity=capacity, deadAfterMs=dead_after_ms, bootId=boot_id,
-            capabilities=capabilities, metadata=metadata,
+            retryPolicies=retry_policies, fromMembers=from_members, agents=agents, capacity=capacity,
+            deadAfterMs=dead_after_ms, bootId=boot_id, capabilities=capabilities, metadata=metadata,
         )
 
 

@@ -2369,8 +2369,8 @@ class TaskCreateRequest(ApiType, kw_only=True):
     """Roles that an instance must have to claim the task"""
     metadata: dict[str, Any] = {}
     """Custom data to store with the task"""
-    max_attempts: int = 3
-    """Number of attempts that may fail before the task is a dead letter"""
+    max_attempts: int | None = None
+    """Number of attempts that may fail before the task is a dead letter; default: 3"""
     depends_on: list[str] = []
     """Tasks that must be completed before this one can be claimed"""
     type: str | None = None
@@ -2521,6 +2521,14 @@ class TaskQuestion(ApiType, kw_only=True):
 class TaskReportResult(ApiType, kw_only=True):
     """An empty object."""
 
+
+
+class TaskRetryPolicy(ApiType, kw_only=True):
+    """The fields of `task.create` that limit a task's attempts, as a worker's function declares them."""
+
+    max_attempts: int | None = None
+    timeout_ms: int | None = None
+    retry_delay_ms: int | None = None
 
 
 class TaskToken(ApiType, kw_only=True):

@@ -422,6 +422,13 @@ KEYS: dict[str, Key] = {
             "schedulehistory", "schedule_history:{name}", "list", "A schedule's runs, newest first (JSON). At most 100."
         ),
         Key(
+            "retrypolicies",
+            "retry_policies",
+            "hash",
+            "The defaults of scheduled tasks: `TYPE~MEMBER` -> the retry policy (JSON) with which that user's worker "
+            "last registered the type. At most 10,000.",
+        ),
+        Key(
             "pause",
             "pause",
             "hash",

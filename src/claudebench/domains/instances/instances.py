@@ -25,6 +25,8 @@ from claudebench.errors import Unauthorized
 from claudebench.identity import EVERYBODY, OWNER, member_of
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.origin import Origin
 
@@ -107,11 +109,23 @@ class InstanceStore:
 
     connection: Connection
 
-    async def register(self, origin: Origin, spec: model.InstanceSpec, boot_id: str) -> Change[model.RegisterResult]:
-        """Register the instance `origin.actor`. A new `boot_id` means a restart, which releases its earlier tasks."""
+    async def register(
+        self,
+        origin: Origin,
+        spec: model.InstanceSpec,
+        boot_id: str,
+        retry_policies: Mapping[str, model.TaskRetryPolicy] | None = None,
+    ) -> Change[model.RegisterResult]:
+        """Register the instance `origin.actor`. A new `boot_id` means a restart, which releases its earlier tasks.
+
+        `retry_policies` replace the stored ones for all types of the instance.
+        """
         doc = check_size("metadata", _encode(spec), model.DOC_MAX)
+        member = member_of(origin.actor)
+        declared = retry_policies or {}
+        policies = {f"{type_}~{member}": _encode(declared.get(type_, {})).decode() for type_ in spec.types}
         position, incarnation, boot, released, held = await self.connection.change(
-            REGISTER, origin, doc, spec.script_roles, spec.capacity, *spec.timeouts_ms, boot_id
+            REGISTER, origin, doc, spec.script_roles, spec.capacity, *spec.timeouts_ms, boot_id, _encode(policies)
         )
         result = model.RegisterResult(
             registered=True,
@@ -208,7 +222,7 @@ async def register(
         machine=context.identity.machine,
         agents=sorted(set(request.agents)),
     )
-    result = context.record_change(await instances.register(origin, spec, request.boot_id))
+    result = context.record_change(await instances.register(origin, spec, request.boot_id, request.retry_policies))
     result.instance_id = origin.actor if members.by_name else UNSET
     return result
 

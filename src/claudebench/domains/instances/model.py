@@ -19,6 +19,10 @@ TaskType = Annotated[
     str,
     Meta(pattern=r"^[A-Za-z0-9._-]{1,64}$(?!\n)", description="a type of 1 to 64 letters, digits, dots, hyphens and _"),
 ]
+DELAY_MAX_MS = 366 * 86_400_000
+AttemptLimit = Annotated[int, Meta(ge=1, le=100)]
+AttemptTimeout = Annotated[int, Meta(ge=100, le=DELAY_MAX_MS)]
+RetryDelay = Annotated[int, Meta(ge=0, le=DELAY_MAX_MS)]
 State = Literal["ACTIVE", "SUSPECT", "OFFLINE"]
 
 HEARTBEATS = 5  # an instance should send this many per `deadAfterMs`
@@ -37,6 +41,14 @@ class SystemRequest(msgspec.Struct, rename="camel", forbid_unknown_fields=True, 
     metadata: Annotated[dict[str, Any], Meta(description="Custom data; only system.register stores it")] = {}
 
 
+class TaskRetryPolicy(msgspec.Struct, rename="camel", forbid_unknown_fields=True, omit_defaults=True):
+    """The fields of `task.create` that limit a task's attempts, as a worker's function declares them."""
+
+    max_attempts: AttemptLimit | None = None
+    timeout_ms: AttemptTimeout | None = None
+    retry_delay_ms: RetryDelay | None = None
+
+
 class RegisterRequest(SystemRequest):
     roles: Annotated[list[Role], Meta(max_length=32, description="Roles of the instance, which tasks can require")]
     instance_id: Annotated[InstanceId | None, Meta(description="Id of the instance")] = None
@@ -49,6 +61,10 @@ class RegisterRequest(SystemRequest):
             "without, only tasks without a type",
         ),
     ] = []
+    retry_policies: Annotated[
+        dict[TaskType, TaskRetryPolicy],
+        Meta(max_length=256, description="For some of the `types`, the defaults that this user's schedules use"),
+    ] = {}
     from_members: Annotated[
         list[Annotated[str, Meta(max_length=64)]],
         Meta(max_length=100, description="Other users whose tasks it takes: members, `owner`, or `all`"),

@@ -19,6 +19,7 @@ from claudebench.core.rpc.context import Change, Context
 from claudebench.core.rpc.validation import check_size
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.timestamps import iso
+from claudebench.domains.instances.model import TaskRetryPolicy
 from claudebench.domains.schedules import model
 from claudebench.domains.schedules.model import ScheduledRun, ScheduleSpec, StoredSchedule
 from claudebench.domains.schedules.timing import load_zone
@@ -51,6 +52,7 @@ _encode = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
 _decode_spec = msgspec.json.Decoder(ScheduleSpec).decode
 _decode_run = msgspec.json.Decoder(ScheduledRun).decode
+_decode_policy = msgspec.json.Decoder(TaskRetryPolicy).decode
 _decode_task = msgspec.json.Decoder(TaskCreateRequest).decode
 
 
@@ -135,12 +137,16 @@ class DueSchedules(NamedTuple):
 
 
 class ScheduleRecord(NamedTuple):
-    """A schedule at the time `now_ms`, with the template of its tasks and its last runs, newest first."""
+    """A schedule at the time `now_ms`, with the template of its tasks and its last runs, newest first.
+
+    `retry_policy` is what the function of its tasks has declared.
+    """
 
     now_ms: int
     schedule: StoredSchedule
     task: bytes
     history: list[ScheduledRun]
+    retry_policy: TaskRetryPolicy
 
 
 class RunPlan(NamedTuple):
@@ -239,8 +245,9 @@ class ScheduleStore:
         return DueSchedules(now_ms, planned_ms, None if next_ms < 0 else next_ms, problems)
 
     async def get(self, workspace: str, name: str, given_ms: str) -> ScheduleRecord:
-        now_ms, task, row, history = await self.connection.run(GET, workspace, given_ms, name)
-        return ScheduleRecord(now_ms, _parse_schedule(row), task, [_decode_run(run) for run in history])
+        now_ms, task, row, history, policy = await self.connection.run(GET, workspace, given_ms, name)
+        runs = [_decode_run(run) for run in history]
+        return ScheduleRecord(now_ms, _parse_schedule(row), task, runs, _decode_policy(policy))
 
     async def list(self, workspace: str, given_ms: str) -> list[StoredSchedule]:
         """Return all schedules, the next one to run first."""
@@ -250,6 +257,9 @@ class ScheduleStore:
     def _task_arguments(self, record: ScheduleRecord, occurrence: dict[str, str]) -> tuple[Argument, ...]:
         """Return the script arguments `task queue_max aging_setting`. The task's metadata names its schedule."""
         request = _decode_task(record.task)
+        for name, declared in msgspec.structs.asdict(record.retry_policy).items():
+            if getattr(request, name) is None:
+                setattr(request, name, declared)
         request.metadata |= {"schedule": record.schedule.name, **occurrence}
         return _pack(task_to_create(request, member=record.schedule.spec.member)), self.queue_max, self.priority_aging
 
@@ -349,7 +359,7 @@ async def get(
     request: model.ScheduleNameRequest, context: Context, schedules: ScheduleStore, pause: DeliveryPause
 ) -> model.ScheduleDetails:
     """Return a schedule with its next five runs and its history."""
-    _, stored, task, history = await schedules.get(context.workspace, request.name, context.given_ms)
+    _, stored, task, history, _ = await schedules.get(context.workspace, request.name, context.given_ms)
     if not stored.problem and await pause.is_paused():
         stored = replace(
             stored, problem=f"deliveries are paused ({pause.state.reason}); run claudebench event delivery resume"

@@ -12,7 +12,7 @@ from msgspec import UNSET, Meta, Raw, UnsetType
 from claudebench.agent_choice import CHOICE_CHARACTERS_MAX, parse_agent
 from claudebench.core.log.event import Position
 from claudebench.core.rpc.envelope import InstanceId
-from claudebench.domains.instances.model import Role, TaskType
+from claudebench.domains.instances.model import DELAY_MAX_MS, AttemptLimit, AttemptTimeout, RetryDelay, Role, TaskType
 from claudebench.errors import InvalidParams
 from claudebench.identity import OWNER
 from claudebench.worker.job import OutputKind
@@ -76,7 +76,6 @@ QUEUE_MAX = 200_000  # pending tasks in a workspace
 DEFAULT_ATTEMPTS = 3
 PARTS_MIN = 2
 PARTS_MAX = 20
-DELAY_MAX_MS = 366 * 86_400_000
 RETRY_DELAY_MAX_MS = 3_600_000
 # The default retry delay of a task with a type. A function often has only one worker, and without a delay that worker
 # would have to wait 30 s before it may claim a task that it has failed.
@@ -97,8 +96,9 @@ class TaskCreateRequest(TaskRequest):
     ] = []
     metadata: Annotated[dict[str, Any], Meta(description="Custom data to store with the task")] = {}
     max_attempts: Annotated[
-        int, Meta(ge=1, le=100, description="Number of attempts that may fail before the task is a dead letter")
-    ] = DEFAULT_ATTEMPTS
+        AttemptLimit | None,
+        Meta(description="Number of attempts that may fail before the task is a dead letter; default: 3"),
+    ] = None
     depends_on: Annotated[
         list[TaskId], Meta(max_length=32, description="Tasks that must be completed before this one can be claimed")
     ] = []
@@ -122,7 +122,7 @@ class TaskCreateRequest(TaskRequest):
     ] = None
     parent_id: Annotated[TaskId | None, Meta(description="Task that this one is a part of")] = None
     retry_delay_ms: Annotated[
-        Annotated[int, Meta(ge=0, le=DELAY_MAX_MS)] | None,
+        RetryDelay | None,
         Meta(
             description="Time until a failed attempt is repeated, doubled with each further one, in milliseconds; "
             "default: 1 second for a task with a type, else none",
@@ -132,7 +132,7 @@ class TaskCreateRequest(TaskRequest):
         int, Meta(ge=0, le=DELAY_MAX_MS, description="Longest time until a failed attempt is repeated")
     ] = RETRY_DELAY_MAX_MS
     timeout_ms: Annotated[
-        Annotated[int, Meta(ge=100, le=DELAY_MAX_MS)] | None,
+        AttemptTimeout | None,
         Meta(
             description="Time limit of an attempt, in milliseconds. The worker ends the attempt; if it does not, the "
             "server releases the task 10 seconds later. Both count as a failed attempt"

@@ -15,6 +15,7 @@ from claudebench.core.rpc.validation import check_size
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.domains.tasks.model import (
     ARGUMENTS_MAX,
+    DEFAULT_ATTEMPTS,
     METADATA_MAX,
     RETRY_DELAY_MAX_MS,
     TYPED_RETRY_DELAY_MS,
@@ -327,7 +328,7 @@ def task_to_create(
     return TaskToCreate(
         doc=_encode(spec).decode(),
         priority=request.priority,
-        max_attempts=request.max_attempts,
+        max_attempts=request.max_attempts or DEFAULT_ATTEMPTS,
         sig=signature(request.type, request.requires, member, request.agent),
         depends_on=" ".join(task_id[2:] for task_id in spec.depends_on),
         delay_ms=request.delay_ms,

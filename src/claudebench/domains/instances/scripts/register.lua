@@ -2,18 +2,30 @@
 --
 -- flags  allow-oom
 -- uses  deadline sweep attempts ownership event refuse
--- KEYS  inst held alive offline
--- ARGV  given_ms actor meta doc roles capacity dead_after_ms heartbeat_timeout_ms boot_id
+-- KEYS  inst held alive offline retrypolicies
+-- ARGV  given_ms actor meta doc roles capacity dead_after_ms heartbeat_timeout_ms boot_id policies
+-- `policies` is a JSON object with up to 256 fields of `retrypolicies`. The value '{}' deletes a field.
 -- Returns {position, incarnation, boot id, {released n, ...}, {held n, epoch, lease_ms, ...}}; fails with LIMIT if the
--- workspace has too many instances. It works in a full store, because a restarted worker must be able to finish tasks.
+-- workspace has too many instances or policies. It works in a full store, so that a restarted worker can finish tasks.
 -- Without a boot id, a restart looks like a reconnect. The actor keeps its tasks, but those in progress get a lease, so
 -- that they become free if the process that worked on them has ended.
 local HELD_MAX = 1000
 local INSTANCES_MAX = 10000
+local POLICIES_MAX = 10000
 local UNCONFIRMED_MS = 600000
 local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'bootId', 'offline')
 local last_incarnation, last_boot_id, was_offline = unpack(record)
 local is_new = not last_incarnation
+
+local policy_by_field = cjson.decode(policies)
+local added = 0
+for field, policy in pairs(policy_by_field) do
+  if policy ~= '{}' then added = added + 1 - redis.call('HEXISTS', k_retrypolicies, field) end
+end
+if added > 0 and redis.call('HLEN', k_retrypolicies) + added > POLICIES_MAX then
+  return refuse(LIMIT, 'the workspace has retry policies for too many task types; use another workspace',
+    'reason', 'retry_policies', 'limit', POLICIES_MAX)
+end
 
 -- At the limit, a new instance replaces the one that has been offline longest.
 local excess = redis.call('ZCARD', k_alive) + redis.call('ZCARD', k_offline) - INSTANCES_MAX
@@ -45,6 +57,14 @@ for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
       store_task(t)
     end
     for _, value in ipairs({t.n, t.epoch, t.lease_ms}) do held[#held + 1] = value end
+  end
+end
+
+for field, policy in pairs(policy_by_field) do
+  if policy == '{}' then
+    redis.call('HDEL', k_retrypolicies, field)
+  else
+    redis.call('HSET', k_retrypolicies, field, policy)
   end
 end
 
