@@ -101,7 +101,7 @@ def _disclose_agent(template: str, agent: str) -> str:
     """Answer the questions about the use of AI. Leaving them open would deny it."""
     if agent in {"", "the user"}:
         return template
-    program, _, model = agent.partition(":")
+    program, _, model = agent.removeprefix("the user, after ").partition(":")
     answers = {"Agent:": program, "Model:": model}
     lines = []
     for line in AI_DISCLOSURE.sub("[x]", template).split("\n"):

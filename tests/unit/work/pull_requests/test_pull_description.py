@@ -60,6 +60,13 @@ def test_texts_go_into_fitting_sections(template: str, paragraphs: str) -> None:
     assert body.split("\n\n") == paragraphs.split("|")
 
 
+def test_the_agent_is_named_after_a_takeover() -> None:
+    """The template's question about the agent gets only the agent's name."""
+    body = fill_template("- Agent:", summary="SUMMARY", check="CHECK", closes="", agent="the user, after claude:haiku")
+
+    assert body.endswith("- Agent: `claude`")
+
+
 async def test_the_template_is_found(tmp_path: Path) -> None:
     """Each usual place counts, and the forge's own folder comes first."""
     shop = scratch_repository(tmp_path / "shop", {"list": ""})
