@@ -118,6 +118,11 @@ def find_message(summary: str, style: CommitStyle, *, is_log: bool = False) -> s
     return found if is_remark and rest[:1].isalpha() else ""
 
 
+def has_message_heading(summary: str) -> bool:
+    """Return whether a summary introduces its commit message with a line such as `Commit message:`."""
+    return bool(MESSAGE_HEADING.search(_sanitise(summary)))
+
+
 def has_full_message(summary: str) -> bool:
     """Return whether a summary has a commit message that cannot be mistaken for a short remark."""
     message = find_message(summary, CommitStyle())

@@ -36,7 +36,7 @@ needed. If the project has a pull request template, do what it asks of a change,
 NEW_REMARKS = "Your pull request has new comments from the project's maintainers."
 SUMMARY_WITH_REPLY = """\
 Your last message has two parts. First write the commit message for the whole change: a subject line, an empty line, a \
-short body in plain text, and any trailers. Leave it out if you have changed no file. Then begin a new line with \
+short body in plain text, and any trailers. Leave it out if you have changed nothing. Then begin a new line with \
 `Reply:`, and answer the maintainers briefly: their questions, and why you did not do something that they asked for. \
 That part is posted on the pull request. Leave it out if the change says it all."""
 WITH_CHECK = "`{}` must pass. Run it yourself in the top directory. Do not delete or skip tests to make it pass."
@@ -162,7 +162,9 @@ def _describe_decision(change: ChangeRecord) -> str:
     if change.awaits_revision:
         return (
             "The user has reviewed the change for this task, and wants it revised as their latest comments say. "
-            f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}"
+            f"It is already in this directory, together with newer work, so edit it in place. To see it: {show}\n"
+            "To change only its commit message, edit no file, and begin your last message with the line "
+            "`Commit message:`."
         )
     return ""
 

@@ -9,6 +9,8 @@ import pytest
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
 
+from claudebench.work.model import LANDED
+
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
 
@@ -248,3 +250,19 @@ async def test_the_program_of_a_task_cannot_merge(backlog: Backlog) -> None:
 
     assert "only the user can" in backlog.read("reply")
     assert not (backlog.shop / "new").exists()
+
+
+@pytest.mark.parametrize(("heading", "subject"), [("Commit message:", "shop: add a draft"), ("", "Add a draft")])
+async def test_a_revision_can_change_only_the_message(backlog: Backlog, heading: str, subject: str) -> None:
+    """A message below its heading replaces the landed one. Any other reply without an edit goes to the user."""
+    reword = f"printf '{heading}\\nshop: add a draft\\n\\nIt is empty.\\n'"
+    await backlog.add(f"if rejected; then {reword}; else touch draft; printf 'Add a draft\\n\\nIt is empty.\\n'; fi")
+    await backlog.add("touch newer")
+    await backlog.work()
+    await backlog.reject("t-1")
+
+    await backlog.work()
+
+    assert (backlog.landed, backlog.files) == (["t-1", "t-2"], ["draft", "list", "newer"])
+    assert git(backlog.shop, "log", "-1", "--format=%s", f"{LANDED}~") == subject
+    assert ("question" in await backlog.get("t-1")) == (not heading)

@@ -79,6 +79,7 @@ class RevisionSubmission:
         follow_up_message: replaces `message` if the revision becomes a further commit of its change.
         shown_conflicts: the conflicts of a pull request with its target that the revision's author was given.
         is_repair: whether other repairs wait for this one. It then goes first.
+        is_reworded: whether its message replaces the landed one, even if it changes no file.
         on_stage: is awaited when the revision enters a batch, is held back, or waits for a batch again.
     """
 
@@ -93,6 +94,7 @@ class RevisionSubmission:
     hooks: tuple[str, ...] = ()
     shown_conflicts: Collection[str] = ()
     is_repair: bool = False
+    is_reworded: bool = False
     on_stage: Callable[[TaskStage], Awaitable[None]]
 
 
@@ -347,7 +349,8 @@ class BatchLander:
         unresolved = await self._find_unresolved(view, entry, merged.tree)
         # A conflict without markers, as in a binary file, can be resolved without an edit.
         is_resolution = not self._batch and self.queue.list_conflicts(view.tips.target)
-        if merged.conflicts or unresolved or (merged.tree == tree and not is_resolution):
+        is_empty = merged.tree == tree and not is_resolution and not await self._can_reword(view, entry)
+        if merged.conflicts or unresolved or is_empty:
             # A conflict with the batch is no verdict, because the batch may never land.
             alone = await replayer.apply(entry.commit, plan.tree)
             if conflicts := alone.conflicts or await self._find_unresolved(view, entry, alone.tree):
@@ -371,6 +374,11 @@ class BatchLander:
             return steps
         self._batch.append(entry)
         return _mark_if_follow_up(extended, entry.submission, was_merged=bool(record and record.merged_revision))
+
+    async def _can_reword(self, view: SeriesView, entry: QueueEntry) -> bool:
+        """Return whether a revision has a new message for a commit that may still be rewritten."""
+        commit = view.find_rewritable(entry.commit.change_id) if entry.submission.is_reworded else None
+        return commit is not None and not await self._is_merged_locally(commit)
 
     async def _find_unresolved(self, view: SeriesView, entry: QueueEntry, tree: str) -> list[str]:
         """Return a pull request's conflicts with its target that are new to a revision, or still have markers."""

@@ -121,6 +121,11 @@ class SeriesView:
         expected = [self.tips.target, *(commit.id for commit in self.commits)]
         return parents != expected or bool(self.removals)
 
+    def find_rewritable(self, change_id: str) -> SeriesCommit | None:
+        """Return a change's last commit in the series, if a revision may replace it."""
+        change = self.changes.get(change_id)
+        return change.commits[-1] if change else None
+
     def group(self, commits: Iterable[SeriesCommit]) -> dict[str, SeriesChange]:
         """Return the changes to which commits belong, by id."""
         changes: dict[str, SeriesChange] = {}

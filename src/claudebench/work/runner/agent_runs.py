@@ -15,6 +15,7 @@ from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
     find_message,
     has_full_message,
+    has_message_heading,
     split_reply,
     without_chat,
     without_task_trailer,
@@ -81,6 +82,10 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
     is_log = not ending.report.get("summary") and not ending.answer
     message = find_message(summary, await attempt.queue.commit_style(), is_log=is_log)
     worktree.state.message = message or await _choose_other_message(attempt, worktree, summary, start)
+    # Without the heading, an explanation of why nothing has changed could be mistaken for a new message.
+    is_repairing_message = worktree.state.is_reworded and worktree.state.phase is RoundPhase.REPAIR
+    is_marked = has_message_heading(summary) or is_repairing_message
+    worktree.state.is_reworded = bool(message) and is_marked and attempt.change.awaits_revision
     worktree.state.summary = summary
     if call := ending.report.get("waitedFor"):  # the agent has finished without it, and may not mention that
         attempt.reporter.report(attempt.job, "not approved", call)

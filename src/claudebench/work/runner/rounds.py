@@ -254,6 +254,10 @@ class TaskRounds:
                 self._report_and_log("hook skipped", f"the setup no longer installs the tool for the {title}")
         return hooks
 
+    def _is_empty(self, snapshot: Snapshot) -> bool:
+        """Return whether the work changes neither a file nor the landed commit message."""
+        return snapshot.commit == snapshot.base and not self._state.is_reworded
+
     def _report_and_log(self, event: str, text: str) -> None:
         self._attempt.reporter.report(self._job, event, text)
         self._job.note(f"{event}: {text}")
@@ -264,7 +268,7 @@ class TaskRounds:
         snapshot = revision.snapshot
         hooks = await self._find_hooks(snapshot)
         self._hook_titles = tuple(hook.title for hook in hooks)
-        if not hooks or snapshot.commit == snapshot.base:
+        if not hooks or self._is_empty(snapshot):
             return revision
         attempt.reporter.set_stage(self._job, TaskStage.RUNNING_HOOKS)
         output = ProgramOutput(self._job, attempt.programs.on_line, kind="check")
@@ -328,7 +332,7 @@ class TaskRounds:
         self._state.revision = revision.number
         self._state.submitted = snapshot.commit
         self._worktree.save_state()
-        if snapshot.commit == snapshot.base and not self._state.shown_conflicts:
+        if self._is_empty(snapshot) and not self._state.shown_conflicts:
             return LandingVerdict("unchanged")
         submission = RevisionSubmission(
             task_id=self._job.id,
@@ -342,6 +346,7 @@ class TaskRounds:
             hooks=self._hook_titles,
             shown_conflicts=self._state.shown_conflicts,
             is_repair=bool(self._contested),
+            is_reworded=self._state.is_reworded,
             on_stage=self._show_queue_stage,
         )
         await attempt.update_change(
