@@ -46,7 +46,7 @@ from claudebench.guard.secrets.redaction import find_hidden_secrets, hide_secret
 from claudebench.shell import Language, ShellScript, parse
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping  # noqa: TC004 - a checked text is never decoded
+    from collections.abc import Callable, Iterable, Mapping, Sequence  # noqa: TC004 - a checked text is never decoded
 
     from claudebench.guard.facts.tools import Kind
     from claudebench.guard.rules.rule_set import RuleSet
@@ -57,6 +57,7 @@ _MASKED_WORD = re.compile(rf"{re.escape(MASK)}[^\s`]*")
 CACHED_DECISIONS_MAX = 10_000
 CACHED_PARAMS_BYTES_MAX = 4 * 1024  # calls with larger parameters are rarely repeated
 WARNINGS_MAX = 10  # for one check
+UNKNOWN_PATH = "deletes or writes a path that is known only at run time"  # the end of a doubt of the parser
 REWRITES_MAX = 4  # for one command line, which limits the recursion for nested wrappers
 FILE_HITS_MAX = 8  # with more hits, `file_use` is not computed, because that matches every hit again
 SCRIPT_QUESTIONS_MAX = 20  # commands of scripts that a question lists
@@ -160,7 +161,9 @@ class Guard:
         """Create the state for one decision. The checks append each text that they examine to `checked`."""
         paths = PathClassifier(folder_of(call), call.home, call.root, self._own_directories, call)
         runs = ScriptRuns(call, paths) if call.scripts else None
-        return _DecisionContext(rules, paths, call.tool, language_of(call), _EffectsBuilder(paths), checked, runs)
+        is_sandboxed = bool(call.worktree and call.worktree.is_sandboxed)
+        effects = _EffectsBuilder(paths)
+        return _DecisionContext(rules, paths, call.tool, language_of(call), effects, checked, runs, is_sandboxed)
 
     def _find_cached(self, key: tuple[object, ...]) -> Decision | None:
         with self._lock:
@@ -193,6 +196,7 @@ class _DecisionContext(NamedTuple):
     effects: _EffectsBuilder
     checked: list[CheckedText]
     runs: ScriptRuns | None  # None if the call names no script that an agent wrote
+    is_sandboxed: bool
     rewrites: int = 0  # how often the current command line has been rewritten
 
 
@@ -537,13 +541,20 @@ def _decide_commands(line: str, context: _DecisionContext) -> Decision:
         if not unchecked.allow:
             return unchecked
         warnings = unchecked.warnings
-    if script.uncertain:
-        doubts = masked("; ".join(script.uncertain[:3]))
+    if uncertain := _list_doubts(script, context):
+        doubts = masked("; ".join(uncertain[:3]))
         reason = f"the guard cannot tell what this command line runs: {doubts}. Use plain commands and literal names."
         return Decision("ask", reason, UNCERTAIN, warnings=warnings, severity="medium")
     if strictest and strictest.rule.action == "rewrite":
         return _remove_wrappers(line, script, hits, context)
     return Decision("allow", warnings=warnings, fail_mode=_fail_mode(hits)) if warnings else ALLOW
+
+
+def _list_doubts(script: ShellScript, context: _DecisionContext) -> Sequence[str]:
+    """Return why a line's effects are unclear. In a sandbox, code can only write files that are not the user's."""
+    if not context.is_sandboxed or context.rules.mode == "strict":
+        return script.uncertain
+    return [doubt for doubt in script.uncertain if not doubt.endswith(UNKNOWN_PATH)]
 
 
 def _decide_in_lower_case(line: str, script: ShellScript, context: _DecisionContext) -> Decision | None:

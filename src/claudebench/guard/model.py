@@ -31,6 +31,7 @@ class TaskWorktree(msgspec.Struct, frozen=True):
     shared: tuple[str, ...]  # the user's checkouts, their git directory, and the folder of all worktrees
     home: str = ""
     repository: str = ""  # of the task's issue or pull request, such as `acme/shop`
+    is_sandboxed: bool = False  # the agent cannot write the user's files
 
 
 class WrittenScript(msgspec.Struct, frozen=True):

@@ -200,6 +200,17 @@ def test_a_way_around_review_is_denied(refusal: str) -> None:
         assert reason in str(decision.reason), line
 
 
+def test_unknown_paths_need_no_approval_in_the_sandbox() -> None:
+    """Code that computes the names of its files may run there. Code that computes a command still needs approval."""
+    sandboxed = msgspec.structs.replace(WORKTREE, is_sandboxed=True)
+    edit = """python3 -c 'import sys; open(sys.stdin.read(), "w").write(".github")'"""
+    command = "python3 -c 'import os; os.system(input())'"
+
+    assert decide("Bash", {"command": edit}).decision == "ask"
+    assert decide("Bash", {"command": edit}, sandboxed).decision == "allow"
+    assert decide("Bash", {"command": command}, sandboxed).decision == "ask"
+
+
 def test_ordinary_work_is_not_affected() -> None:
     """Reading, commits on the task's branch and scratch repositories get the same decision as without a worktree."""
     for line in ALLOWED.strip().splitlines():

@@ -411,6 +411,7 @@ def _tool_call(
     worktree: TaskWorktree | None = None,
 ) -> ToolCall:
     """Convert a hook request to the call that the guard judges. `root` is the top of its checkout, if known."""
+    is_sandboxed = bool(context.identity.worktree)  # only a sandbox gets a token for one worktree
     return ToolCall(
         tool=request.tool,
         params=request.params,
@@ -421,7 +422,7 @@ def _tool_call(
         root=root,
         own_workspace=context.workspace,
         own_instance=context.metadata.instance_id,
-        worktree=worktree,
+        worktree=worktree and msgspec.structs.replace(worktree, is_sandboxed=is_sandboxed),
         shares_files=context.caller.is_local and not context.caller.identity.task,
     )
 
