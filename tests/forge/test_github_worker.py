@@ -116,7 +116,7 @@ async def test_an_idle_hour_costs_no_quota(
         issues = IssueSync(forge, user.call, label=LABEL, mask=str, report=report)
         branches = PullRequestBranches(worktrees, user, Mock())
         branches.forge = forge
-        async with aclosing(PullRequestSync(user, forge, branches, report)) as pulls:
+        async with aclosing(PullRequestSync(user, forge, branches, report, open_max=5)) as pulls:
 
             async def count_replies(minutes: int) -> Counter[int]:
                 nonlocal now_s

@@ -1,8 +1,8 @@
 """Decides when a worker compares its forge with the server's records, and which worker does.
 
 A *duty* is one label's issues, or the pull requests, of one user. Among the workers that have a duty, the holder of its
-lock polls, and the others stand by. That only saves requests. Correctness comes from the repository's lock, which a
-worker holds for one pass. A worker that starts, or runs out of tasks, does a *full pass* with all its duties.
+lock polls, and the others stand by. That only saves requests. Correctness comes from the repository's *pass lock*,
+which a worker holds for one pass. A worker that starts, or runs out of tasks, does a *full pass* with all its duties.
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 LANDED = "claudebench/landed"
 """The landing branch, on which the merge queue collects changes."""
 TAKEN_OVER: Final = "taken over"
-SUBMITTER_PREFIX = "takeover-"  # in the id of the instance that lands the work of a takeover
 """The kind of question that holds a task while its user works on it."""
+SUBMITTER_PREFIX = "takeover-"  # in the id of the instance that lands the work of a takeover
 CUT_MARK = "@@ The rest of this file's patch is cut off @@"
 """The last line of a patch that is too long to store."""
 FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
@@ -54,14 +54,14 @@ class Feedback(TypedDict, total=False):
     kind: Literal["conflict", "stopped", "hook failed", "check failed", "push refused"]
     text: str  # instructions for the agent
     files: list[str]  # the files with conflicts
-    output: str  # the end of the check output
+    output: str  # the end of what the check, the hook or the Git host printed, or the screening findings
 
 
 class RoundPhase(StrEnum):
     """The next step for the work in a worktree."""
 
     WRITE = "write"  # an agent does the task, or revises it after a rejection
-    REPAIR = "repair"  # an agent fixes a conflict or a failed check
+    REPAIR = "repair"  # an agent fixes the problem in `RoundState.feedback`
     SUBMIT = "submit"  # the agent has finished, and the merge queue gets the work
 
 
@@ -82,7 +82,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         feedback: why the change came back; empty if it has not.
         findings: the fingerprints of the secrets and huge files that were last reported to the agent.
         shown_conflicts: the files in which the worktree's pull request conflicted with its target at the last update.
-        failures: the number of rounds that ended with a failed check or with leftover conflict markers.
+        failures: the number of failed rounds. A conflict or being overtaken by newer work does not count.
         revision: the revision that was last submitted from this worktree.
         submitted: that revision's snapshot commit, while it is queued or has landed.
         landed_revision: the change's landed revision when the last attempt began here; None before the first.

@@ -371,9 +371,8 @@ async def _start_merge_queue(
                     executing_decisions(queue, reporter.announce) as executor,
                     run_end.watching(loop),
                 ):
-                    await (
-                        executor.wait_until_idle()
-                    )  # a waiting merge can evict changes, whose tasks belong to this run
+                    # A waiting merge can evict changes, whose tasks belong to this run.
+                    await executor.wait_until_idle()
                     yield StartedQueue(loop, forge)
                 await run_end.finish(is_stopped=loop.is_stopping)
                 if runner.queues.mode:

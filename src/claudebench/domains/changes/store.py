@@ -83,7 +83,7 @@ class PackedUpdate(msgspec.Struct):
     depends_on: list[str] | None
     reason: str | None
     details: PackedDetails | None
-    findings: list[ScreeningFinding] | None = None
+    findings: list[ScreeningFinding] | None
 
 
 class PackedOutcome(msgspec.Struct):

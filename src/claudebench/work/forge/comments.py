@@ -32,8 +32,9 @@ def find_own(comments: Iterable[ForgeComment], key: str) -> ForgeComment | None:
 
 
 async def write_comment(forge: Forge, thread: ForgeThread, key: str, text: str) -> ForgeComment:
-    """Create the thread's comment with this key, or edit it if its text differs. Hold the poller's lock.
+    """Create the thread's comment with this key, or edit it if its text differs.
 
+    The caller must hold the poller's pass lock.
     A key, such as `question/t-4/1`, has no whitespace and no angle brackets. A text that is too long is cut.
     """
     marker = f"<!-- claudebench:{key} -->"

@@ -82,7 +82,7 @@ async def open_issue_forge(git: Git, repository: ForgeRepository) -> AsyncIterat
 
 
 def connect(repository: ForgeRepository, kind: ForgeKind, token: str) -> AbstractAsyncContextManager[Forge]:
-    """Open a repository with a given token."""
+    """Open a repository with a given token, without any discovery. Only tests use this."""
     return _open(ForgeLogin(repository, kind, ForgeToken(token, "the caller")))
 
 

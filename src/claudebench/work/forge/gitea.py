@@ -230,7 +230,6 @@ class GiteaForge(RestForge):
     async def _make_line_comment(self, comment: _GiteaLineComment) -> ForgeLineComment:
         return ForgeLineComment(
             id=comment.id,
-            url=comment.html_url,
             body=comment.body or "",
             author=await self._author_of(comment),
             created_at=comment.created_at.timestamp(),

@@ -225,7 +225,6 @@ class GitHubForge(RestForge):
         line = comment.line or comment.original_line or 0
         return ForgeLineComment(
             id=comment.id,
-            url=comment.html_url,
             body=comment.body or "",
             author=await self._author_of(comment),
             created_at=comment.created_at.timestamp(),

@@ -1,7 +1,7 @@
 """A forge's JSON API: the token, ETags, rate limits, and a sentence for each failure.
 
 The token is sent only to URLs below the API's own. No request is repeated here, because a write whose reply was lost
-may have been applied. The next pass looks first.
+may have been applied. The next pass reads the forge's state before it writes again.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ class ForgeError(Exception):
 
     A temporary error, such as an outage or a rate limit, passes without the user. `retry_at` is the end of a rate
     limit; until then every call fails at once, without a request. `status` is the HTTP status, or 0.
-    After a temporary error a write may or may not have been applied, so look before repeating it.
+    After a temporary error a write may or may not have been applied, so read the state before repeating it.
     """
 
     def __init__(
@@ -105,11 +105,8 @@ class ForgeComment:
     """A comment in the conversation of an issue or a pull request. Later comments have higher ids."""
 
     id: int
-    url: str
     body: str
     author: ForgeAuthor
-    created_at: float
-    updated_at: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +117,6 @@ class ForgeLineComment:
     """
 
     id: int
-    url: str
     body: str
     author: ForgeAuthor
     created_at: float
@@ -133,18 +129,16 @@ class ForgeLineComment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForgeReview:
-    """A submitted review of `commit`.
+    """A submitted review.
 
     Gitea adds a later reply to the review that began the thread. Therefore check the author of each line comment,
     and track line comments by their own ids.
     """
 
     id: int
-    url: str
     body: str
     author: ForgeAuthor
     verdict: ForgeVerdict
-    commit: str
     submitted_at: float
     comments: tuple[ForgeLineComment, ...]
 
@@ -244,7 +238,10 @@ class Forge(Protocol):
         """Return a pull request."""
 
     async def open_pull_request(self, *, branch: str, target: str, title: str, body: str) -> ForgePullRequest:
-        """Return the branch's pull request in any state, and create it if there is none. Hold the poller's lock."""
+        """Return the branch's pull request in any state, and create it if there is none.
+
+        The caller must hold the poller's pass lock.
+        """
 
     async def edit_pull_request(self, number: int, *, title: str, body: str) -> None:
         """Replace a pull request's title and description."""

@@ -1,6 +1,6 @@
 """Keeps a repository's key after a rename or a transfer, so that its issues are not imported again.
 
-Each clone notes the repositories that its workers have used, by URL.
+Each clone records the repositories that its workers have used, by URL.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class KnownRepository(msgspec.Struct):
 
 
 async def remember_repository(git: Git, repository: ForgeRepository, repository_id: int, workspace: str) -> None:
-    """Note a repository. If the clone knows it by another name, it keeps that name's key.
+    """Record a repository. If the clone knows it by another name, it keeps that name's key.
 
     Raises:
         SettingsError: the rename has also given the clone another workspace.
@@ -56,7 +56,7 @@ async def remember_repository(git: Git, repository: ForgeRepository, repository_
 
 
 async def with_former_key(git: Git, repository: ForgeRepository) -> ForgeRepository:
-    """Return a repository with the key that the clone has noted for it."""
+    """Return a repository with the key that the clone has recorded for it."""
     entry = (await _read_notes(git)).get(repository.url)
     return replace(repository, former_key=entry.key) if entry else repository
 

@@ -70,7 +70,6 @@ class RestComment(RestText, kw_only=True):
     """A comment."""
 
     created_at: datetime
-    updated_at: datetime
 
 
 class RestBranch(msgspec.Struct, kw_only=True):
@@ -99,7 +98,6 @@ class RestReview(RestText, kw_only=True):
     """A review. Only Gitea sends `dismissed` and `comments_count`."""
 
     state: str
-    commit_id: str | None = None
     submitted_at: datetime | None = None
     dismissed: bool = False
     comments_count: int = 0

@@ -308,25 +308,16 @@ class RestForge(ABC):
         )
 
     async def _make_comment(self, comment: RestComment) -> ForgeComment:
-        return ForgeComment(
-            id=comment.id,
-            url=comment.html_url,
-            body=comment.body or "",
-            author=await self._author_of(comment),
-            created_at=comment.created_at.timestamp(),
-            updated_at=comment.updated_at.timestamp(),
-        )
+        return ForgeComment(id=comment.id, body=comment.body or "", author=await self._author_of(comment))
 
     async def _make_review(
         self, review: RestReview, verdict: ForgeVerdict, comments: Iterable[ForgeLineComment]
     ) -> ForgeReview:
         return ForgeReview(
             id=review.id,
-            url=review.html_url,
             body=review.body or "",
             author=await self._author_of(review),
             verdict=verdict,
-            commit=review.commit_id or "",
             submitted_at=review.submitted_at.timestamp() if review.submitted_at else 0.0,
             comments=tuple(comments),
         )

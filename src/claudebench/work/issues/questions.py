@@ -62,7 +62,7 @@ class QuestionMirror:
     ) -> list[ForgeComment]:
         """Settle the thread's open question, and post the next one of `tasks`. Return the comments that are no answers.
 
-        Hold the poller's lock.
+        The caller must hold the poller's pass lock.
         """
         comments = list(comments)
         is_waiting = False

@@ -77,7 +77,7 @@ class IssueSync:
         self._notes: dict[int, str] = {}
 
     async def run_pass(self) -> None:
-        """Bring all tasks up to date. Hold the poller's lock.
+        """Bring all tasks up to date. The caller must hold the poller's pass lock.
 
         Raises:
             ForgeError: the label is unknown, or the forge cannot be used at all.

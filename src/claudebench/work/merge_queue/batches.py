@@ -107,8 +107,8 @@ class QueueEntry:
         paths: the files that it changes.
         held_by: the repair that it had to wait for when it was last tried.
         batchmates: the other members of its last failed batch.
-        failure: set from its failure alone until that is judged.
-        flaky_output: the output of such a failure that did not repeat.
+        failure: its failed check in a batch of one, until `_judge` has found the cause.
+        flaky_output: that check's output, if the second try has passed.
     """
 
     submission: RevisionSubmission
@@ -188,7 +188,7 @@ class BatchLander:
 
     @asynccontextmanager
     async def hold_back(self, hold: RepairHold) -> AsyncIterator[None]:
-        """Let only repairs land in a hold's lines during the block. It begins after a running check of its files."""
+        """Hold back the changes that conflict with a repair. The block starts after a running check of its files."""
         self._holds.append(hold)
         try:
             if any(entry.touches(hold.paths) for entry in self._batch):
@@ -338,7 +338,7 @@ class BatchLander:
         replayer = self.queue.replayer
         change_id = entry.commit.change_id
         record = view.records.get(change_id)
-        if record and record.is_done:  # the branch has moved, but this process or another did not live to record it
+        if record and record.is_done:  # an earlier attempt has landed it, perhaps just before it was killed
             entry.answer(LandingVerdict("landed"))
             return steps
         if any(member.commit.change_id == change_id for member in self._batch):  # from an attempt that has just ended
@@ -414,10 +414,8 @@ class BatchLander:
         """Land the batch, and allow a larger one."""
         revisions = []
         for entry in self._batch:
-            claim = RevisionClaim(
-                id=entry.commit.change_id, revision=entry.commit.revision, epoch=entry.submission.epoch
-            )
             submission = entry.submission
+            claim = RevisionClaim(id=submission.change_id, revision=submission.revision, epoch=submission.epoch)
             revisions.append(NewRevision(claim, submission.agent, submission.hooks, submission.follow_up_message))
         await self.queue.publish(view, series, revisions)
         for entry in self._batch:
@@ -453,7 +451,7 @@ class BatchLander:
         check = failure.check
         has_newer_work = entry.commit.tree != await self.queue.replayer.tree_of(failure.commit)
         has_failed_twice = entry.batchmates and all(other.has_landed for other in entry.batchmates)
-        if has_failed_twice and entry.commit.revision == 1:  # for a later one, it pays to find out the exact cause
+        if has_failed_twice and entry.commit.revision == 1:  # a later revision is worth more checks, to find the cause
             entry.answer(LandingVerdict("check failed", check, may_be_overtaken=has_newer_work))
             return
 

@@ -61,13 +61,12 @@ class TreeChecker:
 
     async def find_pass(self, commit: str) -> CheckResult | None:
         """Return the result of a commit that needs no check any more, or None."""
-        command = self._worktrees.project.check
-        if not command:
+        if not self.command:
             return CheckResult("unchecked")
         digest = await self.digest(commit)
         if result := self._results.get(digest):
             return None if result.has_failed else result
-        return CheckResult("passed", command) if digest == self.published_digest else None
+        return CheckResult("passed", self.command) if digest == self.published_digest else None
 
     async def find_failure(self, commit: str) -> CheckResult | None:
         """Return the latest failure of a commit's tree, unless it has been forgotten."""
@@ -94,7 +93,7 @@ class TreeChecker:
 
     async def decide_again(self, commit: str, description: str) -> CheckResult:
         """Decide without trusting an earlier pass. This detects a broken environment, such as a stopped database."""
-        if self._worktrees.project.check and await self.find_pass(commit):
+        if self.command and await self.find_pass(commit):
             async with self._worktrees.check_turn:
                 await self._run(commit, description)
         return await self.decide(commit, description)

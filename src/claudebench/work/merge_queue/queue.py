@@ -109,8 +109,8 @@ class MergeQueue:
         self.replayer = Replayer(self.git)
         self.checks = TreeChecker(worktrees, self.replayer, self.refs.state_dir, reporter.set_check)
         self.planner = RebuildPlanner(self.replayer, self.checks, self._screening, self.refs.target_name)
-        # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
         self._style: CommitStyle | None = None
+        # The last state of each landed change's worktree, so that a rejection returns to the same conversation.
         self.conversations = LocalNotes(self.refs.state_dir / "conversations", RoundState)
         self.is_repairing_target = False  # the target fails the check, and the next change is meant to fix it
         self.on_pass: Callable[[CheckResult], None] = lambda _: None  # called before a series is published
@@ -128,7 +128,7 @@ class MergeQueue:
             view = await self._reader.read(strict=strict, target=target)
         if not self.screener.is_loaded:  # only now has the target been fetched
             await self.screener.load_values()
-        if self.project.remote:  # otherwise only this clone runs checks, and needs nobody's word for them
+        if self.project.remote:  # without a remote, this clone has run every check itself
             self.checks.published_digest = view.series.passed
         return view
 
@@ -257,7 +257,8 @@ class MergeQueue:
             if await self.refs.keep_locally(change.saved_branch, change.commits[-1].id):
                 text = f"{change.name} was merged with other content. The original is saved on {change.saved_branch}."
                 self.reporter.announce("kept", text)
-        # An edited squash is only recognised as a whole. If the branch is deleted, later reads lack what is recorded.
+        # An edited squash is only recognised as a whole, so record its merges and probable merges together.
+        # If the host has deleted the branch, a second read would take the unrecorded ones for removed by hand.
         probable = [removal for removal in view.removals if removal.state is ChangeState.PROBABLY_MERGED]
         await self._remove(probable, view.findings)
         return await self.read()
@@ -382,7 +383,7 @@ class MergeQueue:
 
 
 def _list_merged(view: SeriesView) -> set[str]:
-    """Return the ids of the changes that the view's target has, or probably has, and the server thinks unmerged."""
+    """Return the ids of the changes that the target has, or probably has, but that are not recorded as merged."""
     states = {finding.id: finding.state for finding in view.findings}
     states |= {removal.change.id: removal.state for removal in view.removals}
     return {

@@ -94,7 +94,7 @@ class LandingRefs:
     def __init__(
         self, git: Git, common_dir: Path, project: Project, announce: Callable[[str, str], None], branch: str = LANDED
     ) -> None:
-        """Work out the ref names. `common_dir` is the `.git` directory that all worktrees of the repository share."""
+        """Derive the ref names. `common_dir` is the `.git` directory that all worktrees of the repository share."""
         self.branch = branch
         self._git = git
         self._announce = announce
@@ -214,7 +214,7 @@ class LandingRefs:
         return True
 
     async def back_up(self, commit: str, cause: str) -> None:
-        """Keep a former tip of the landing branch that has more than a rebuild takes over, and tell the user."""
+        """Save a tip of the landing branch whose commits would otherwise be lost, and report that to the user."""
         branch = f"claudebench/kept-{commit[:8]}"
         if await self.keep_locally(branch, commit):
             self._announce("kept", f"{cause}. Its former state is saved on {branch}.")
@@ -238,12 +238,11 @@ class LandingRefs:
 
     async def try_push(self, commit: str) -> None:
         """Push a commit to a temporary branch, and rewind it. Raise `MergeQueuePaused` if the remote declines."""
-        branch = PROBE
-        await self._push(branch, commit, "--force")
+        await self._push(PROBE, commit, "--force")
         # A hook that forbids force pushes can give any reason, so only a trial shows it.
         parent = await self._git.resolve(f"{commit}^")
-        await self._push(branch, parent, "--force")
-        await self.delete_saved(branch, parent)
+        await self._push(PROBE, parent, "--force")
+        await self.delete_saved(PROBE, parent)
 
     async def _push(self, branch: str, commit: str, force_option: str) -> None:
         """Set one of our branches on the remote to a commit, or delete it if the commit is ''."""

@@ -99,7 +99,7 @@ class SeriesView:
         removals: the changes that must leave it, whether or not they would apply.
         findings: landings and merges that git shows, and the server has not recorded.
         elsewhere: changes that should be in the series, but whose commits this clone has never had.
-        unproven: newly merged changes that the target names, although their lines were not found there.
+        unproven: newly merged changes whose trailers the target has, although their lines were not found there.
         is_linear: False if the branch has merge commits, which a rebuild omits.
     """
 
@@ -314,7 +314,7 @@ def _without_forged(target_revisions: dict[str, int], records: dict[str, ChangeR
 
 
 def _report_trailers(view: SeriesView, target_revisions: dict[str, int]) -> None:
-    """Add a finding for each revision that the target names, and that the server does not know to be merged."""
+    """Add a finding for each revision that the target names, but that is not recorded as merged."""
     for record in view.records.values():
         revision = target_revisions.get(record.id, 0)
         if record.merged_revision < revision <= record.revision:

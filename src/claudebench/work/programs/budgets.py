@@ -79,9 +79,9 @@ class WorkerBudgets:
         """Return the run's final usage, including the last requests of programs that were interrupted."""
         while self._unfinished:
             await self._check(taskId=self._unfinished.pop(), hasExited=True)
-        return await self.count()
+        return await self._count()
 
-    async def count(self, *ids: str) -> dict[str, Any]:
+    async def _count(self, *ids: str) -> dict[str, Any]:
         """Read the usage of these tasks (default: the latest ones). Return the run's total as a `usage.list` row.
 
         What the tasks have used since their last reading is charged to this run's budget.
@@ -116,7 +116,7 @@ class WorkerBudgets:
             Paused: the daily budget or this run's budget is used up. The worker stops claiming tasks.
         """
         task_ids = [*self._usage_by_task, job.id]
-        await self.count(*task_ids[-TASKS_MAX:])
+        await self._count(*task_ids[-TASKS_MAX:])
         if reached := await self.find_reached(taskId=job.id):
             reason = f"{reached['notice']}; to continue, type: {reached['nextStep']}"
             if reached["id"] == job.id:  # a task's budget has the task's id
@@ -140,7 +140,7 @@ class WorkerBudgets:
         while not self._is_run_budget_used_up():
             await asyncio.sleep(POLL_S)
             if self._run_budget:
-                await self.count(job.id)
+                await self._count(job.id)
             if not await self.find_reached(taskId=job.id):
                 requests_max = inf  # the budget can have been raised
                 continue
@@ -148,7 +148,7 @@ class WorkerBudgets:
             report = await self._call("agent.get_report", taskId=job.id, withinMs=within_ms)
             if report.get("halted"):
                 break
-            await self.count(job.id)
+            await self._count(job.id)
             requests = self._usage_by_task.get(job.id, Counter())["requests"]
             requests_max = min(requests_max, requests + WRAP_UP_REQUESTS)
             if requests >= requests_max:

@@ -1,7 +1,7 @@
 """Chooses the setup and the check when `claudebench work` starts, and saves them once they have passed.
 
 The sources are, in order: the options, the team's `claudebench.toml`, the saved commands, and a search (`search.py`).
-Somebody has chosen the first three, so they go straight to the merge queue, which pauses if they fail.
+The first three need no trial run. They go straight to the merge queue, which pauses if they fail.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 ASK = "ask"
-"""The value of `--check` that starts the choice again."""
+"""The value of `--check` with which the user chooses the commands again."""
 CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
 
 
@@ -99,7 +99,7 @@ class ProjectChoice:
         self.saved = verified
 
     async def rule_out_sandbox(self, failure: TargetFails, *, creates_repair_task: bool) -> None:
-        """Raise `SettingsError` if the sandbox has caused a failure, or may have and an agent is to repair it."""
+        """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
         was_examined = self.trial and self.trial.result.has_failed
         if not was_examined:
             await self.diagnosis.examine(self.project, failure.commit, failure.check, is_shown=False)

@@ -47,7 +47,7 @@ class SandboxDiagnosis:
         return bool(project.sandbox) and not self._passes.get(ProjectCommands.of(project).digest)
 
     async def examine(self, project: Project, target: str, failure: CheckResult, *, is_shown: bool) -> None:
-        """Tell the user what part the sandbox has in a failure on the commit `target`.
+        """Report whether the sandbox has caused a failure on the commit `target`.
 
         `is_shown` means that the failure's output is on the screen already.
 

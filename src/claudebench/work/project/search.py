@@ -74,7 +74,7 @@ class CommandSearch:
         self._log_path = checkout.common_dir / "claudebench-trial.log"
 
     async def run(self, setup: str | None, *, may_repair: bool) -> CommandTrial:
-        """Return the trial of the chosen commands. It has failed only if the user holds the target to be broken.
+        """Return the trial of the chosen commands. It can be a failure if the user accepts failing commands.
 
         `setup` replaces the guessed setup. With `may_repair`, a failing guess is accepted.
 

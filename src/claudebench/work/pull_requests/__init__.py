@@ -1,1 +1,1 @@
-"""Opens a pull request for each top-level task, and looks after it."""
+"""The branch, the description and the server's record of a pull request. `pull_sync` opens and follows it."""

@@ -1,6 +1,6 @@
 """The merge queue of one pull request. All its differences from the landing branch's queue are here.
 
-To the lander, the series is always empty, and its target is the trial merge of `branch_history.py`. So nothing is ever
+For `BatchLander`, the series is always empty, and its target is the trial merge of `branch_history.py`. So nothing is
 evicted or found to be merged: the forge decides what is merged, and the branch moves only for a new revision.
 """
 
@@ -66,7 +66,7 @@ class PullBranchView(SeriesView):
 
 
 class PullRequestQueue(MergeQueue):
-    """The series of one pull request. `is_open` returns the forge's answer, or None if there is none."""
+    """The series of one pull request. `is_open` queries the forge, and returns None if that is not possible."""
 
     refs: PullBranchRefs
     holds_ci_files = True

@@ -125,12 +125,6 @@ class PullRequestBranches:
                 ended = await self.open_queue(record)
                 await ended.refs.delete(merged_head="")
 
-    async def read(self, record: PullRequestRecord) -> BranchState:
-        """Fetch a pull request's branch and its target."""
-        queue = await self.open_queue(record)
-        tips = await queue.refs.read()
-        return BranchState(tips.published, tips.target)
-
     async def recheck(self, record: PullRequestRecord, *, forge_sees_conflict: bool = False) -> BranchVerdict:
         """Check a branch on top of its target, once for each pair of tips. No task is reopened.
 

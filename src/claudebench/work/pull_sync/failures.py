@@ -1,4 +1,4 @@
-"""Words the feedback about a failed CI job, a conflict, and a check that fails on top of the target.
+"""Writes the feedback about a failed CI job, a conflict, and a check that fails on top of the target.
 
 A feedback's reason is an instruction, so it contains only our own words. Logs and job names go into its output.
 """

@@ -44,7 +44,7 @@ class BranchRecheck:
         now_s = monotonic()
         if finished := self._running:
             self._running = None
-            self._verdict = None
+            self._verdict = None  # if the check has raised an error, the next poll starts another one
             self._verdict = finished.result()
             self._checked_at_s = now_s
             # A busy target can move during every check. That must not keep a branch from being opened.

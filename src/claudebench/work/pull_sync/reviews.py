@@ -1,4 +1,4 @@
-"""Decides which reviews and comments go back to the agent, and words them.
+"""Decides which reviews and comments go back to the agent, and turns them into feedback.
 
 Only a writer's visible text counts. Each version of a text has its own key, so that the server delivers it once.
 """
@@ -74,7 +74,7 @@ def is_approved(reviews: Sequence[ForgeReview]) -> bool:
 def find_new_remarks(
     reviews: Sequence[ForgeReview], comments: Sequence[ForgeComment], delivered: Collection[str], opener: str
 ) -> list[ReviewRemark]:
-    """Return the undelivered remarks, as many as fit into a round. `opener` is the login of the pull request."""
+    """Return the undelivered remarks, as many as fit into a round. `opener` is the pull request's author."""
     remarks = [*_read_reviews(reviews), *_read_conversation(comments, opener)]
     remarks = [remark for remark in remarks if remark.key not in delivered]
     remarks.sort(key=lambda remark: remark.is_optional)

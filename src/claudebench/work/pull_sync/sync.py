@@ -55,7 +55,7 @@ class PullRequestSync:
         forge: Forge,
         branches: PullRequestBranches,
         report: Callable[[str, str, str], None],
-        open_max: int = 5,
+        open_max: int,
     ) -> None:
         self.on_ready: Callable[[], None] = lambda: None
         self._client = client
@@ -74,7 +74,7 @@ class PullRequestSync:
         return any(tracked.recheck.is_busy for tracked in self._tracked.values())
 
     async def run_pass(self) -> None:
-        """Look after each pull request once. Hold the poller's lock.
+        """Look after each pull request once. The caller must hold the poller's pass lock.
 
         Raises:
             ForgeError: the forge is down, or has limited our requests.

@@ -151,7 +151,7 @@ class DecisionExecutor:
 
 
 class DecisionPass:
-    """One look at the series, which carries out all decisions that wait for this clone."""
+    """One pass over the series. It carries out all decisions that wait for this clone."""
 
     def __init__(self, queue: MergeQueue, lease: ExecutorLease, announce: Callable[[str, str], None]) -> None:
         self._queue = queue

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from claudebench.work.pull_requests.model import PullRequestRecord, RecordedCiState
 
 WEB_URL = re.compile(r"https?://[\w.:\[\]-]+/[\w./%~+-]*", re.ASCII)
-CI_WORDS: dict[RecordedCiState, str] = {
+CI_LABELS: dict[RecordedCiState, str] = {
     "none": "no CI result",
     "pending": "CI is running",
     "passed": "CI passed",
@@ -54,7 +54,7 @@ def link_pull_request(record: PullRequestRecord) -> ForgeLink:
     """Return the link to a pull request, which may not be opened yet."""
     facts = []
     if record.state is PullRequestState.OPEN:
-        facts.append(CI_WORDS[record.ci])
+        facts.append(CI_LABELS[record.ci])
         if record.is_approved:
             facts.append("approved")
     elif record.number:

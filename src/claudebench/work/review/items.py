@@ -17,7 +17,7 @@ from claudebench.errors import count_noun
 from claudebench.work.change import ONLY_LINE_COMMENTS, ChangeRecord, ChangeState, describe_progress
 from claudebench.work.issues.model import ISSUE_LABEL, IssueRecord
 from claudebench.work.issues.records import find_issues
-from claudebench.work.model import LANDED, CheckResult, CodeChange, FileChange
+from claudebench.work.model import LANDED, TAKEN_OVER, CheckResult, CodeChange, FileChange
 from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
 from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.diff.parser import parse_diff
@@ -118,7 +118,7 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         state: the change's state, if it has a record.
         revision: the latest revision that has landed. `commit` is its last commit.
         is_mergeable: whether a merge of everything would take the change.
-        digest: like `rejected_revision` and the fields on approval and merging, a copy from the change's record.
+        digest: a copy from the change's record, as are `rejected_revision`, `approved_by` and the `merge_` fields.
         detail: the question, error or obstacle.
         notes: further facts about the change, such as the branch on which it is saved.
         branch: the worktree's branch.
@@ -354,7 +354,7 @@ def _describe_record(item: ReviewItem, record: ChangeRecord) -> Iterator[str]:
     """Yield the notes on a change: why it is in its state, and where it is."""
     if not item.status:
         yield "it belongs to no task"
-    is_sent_back = record.state is ChangeState.REJECTED and record.reason != "taken over"
+    is_sent_back = record.state is ChangeState.REJECTED and record.reason != TAKEN_OVER
     if is_sent_back and item.is_for_pull_request:  # by CI, a reviewer or the user
         cause = record.reason.partition(". ")[0]  # the rest instructs the agent
         yield f"it was sent back: {cause or ONLY_LINE_COMMENTS}"

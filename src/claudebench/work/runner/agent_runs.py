@@ -22,7 +22,6 @@ from claudebench.work.commit_message import (
 )
 from claudebench.work.git import OWN_IDENTITY
 from claudebench.work.instructions import last_number
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.commit_log import read_log
 from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
 from claudebench.work.programs.pool import wait_forever
@@ -61,9 +60,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         await attempt.programs.require_success(attempt.job, program, ending)
     except (AskUser, FailTask):
         # Store the unfinished change, so that review can show it.
-        details = await describe_change(attempt.queue.git, attempt.queue.project, [await worktree.snapshot()])
-        details.summary = summary
-        details.agent = program.name
+        details = await attempt.describe_work(await worktree.snapshot(), summary, program.name)
         await attempt.update_change(ChangeState.WORKING, details=details)
         raise
 
@@ -107,7 +104,9 @@ def _choose_summary(reported: str, last_message: str) -> str:
     _, reply = split_reply(reported)
     if reply or has_full_message(reported):
         return reported
-    return last_message if has_full_message(last_message) else reported or last_message
+    if has_full_message(last_message):
+        return last_message
+    return reported or last_message
 
 
 async def _choose_other_message(attempt: CodingAttempt, worktree: Worktree, summary: str, start: str) -> str:

@@ -9,12 +9,13 @@ import msgspec
 
 from claudebench.identity import member_of
 from claudebench.work.change import ChangeRecord
+from claudebench.work.merge_queue.changes import describe_change
 
 if TYPE_CHECKING:
     from claudebench.work.change import ChangeState
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
-    from claudebench.work.model import TaskStage
+    from claudebench.work.model import CodeChange, Snapshot, TaskStage
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.slots import AgentSlots
     from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
@@ -83,6 +84,13 @@ class CodingAttempt:
         """Report a step to `agent.track_instructions`, and return its reply."""
         holder = {"taskId": self.job.id, "epoch": self.job.epoch}
         return dict(await self.programs.call("agent.track_instructions", step=step, **holder, **fields))
+
+    async def describe_work(self, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
+        """Return the details with which review shows work that has not landed."""
+        details = await describe_change(self.queue.git, self.queue.project, [snapshot])
+        details.summary = summary
+        details.agent = author
+        return details
 
     async def update_change(self, state: ChangeState, **fields: Any) -> None:
         """Set the change's state, on the server and in `change`. `fields` are further fields of `change.update`."""

@@ -89,7 +89,9 @@ class SeriesQueues:
             except ClaudeBenchError as error:
                 raise TaskInterrupted(error.message, ASSIGN_RETRY_S) from None
         is_new_task = task["epoch"] == 1 and not task.get("parentId")
-        return record if record or is_new_task else await self.find_pull_request(task)
+        if record or is_new_task:  # a new task can have no earlier pull request
+            return record
+        return await self.find_pull_request(task)
 
     async def open_queue(self, record: PullRequestRecord | None) -> MergeQueue:
         """Return the queue of an active pull request, or else the landing branch's."""

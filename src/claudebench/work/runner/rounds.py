@@ -26,7 +26,6 @@ from claudebench.work.issues.closing import find_closing_line, list_closable
 from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
@@ -79,8 +78,9 @@ class TaskRounds:
         self._state = worktree.state
         self._contested: RepairHold | None = None  # set if the next round needs a repair turn
         self._evicted: list[SeriesCommit] = []  # the commits that the worktree has yet to restore
-        self._is_at_tip = worktree.is_new and not self._queue.list_conflicts(worktree.base)
-        self._is_conflict_reported = bool(self._queue.list_conflicts(worktree.base))  # by the poller
+        has_target_conflicts = bool(self._queue.list_conflicts(worktree.base))  # only a pull request can have them
+        self._is_at_tip = worktree.is_new and not has_target_conflicts
+        self._is_conflict_reported = has_target_conflicts  # by the poller
         self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
 
     async def run(self) -> None:
@@ -104,9 +104,9 @@ class TaskRounds:
                 if not revision:
                     continue
                 verdict = await self._submit(revision)
-            is_only_split = verdict.kind == "unchanged" and self._attempt.planned_parts
             if verdict.kind == "landed":
                 return
+            is_only_split = verdict.kind == "unchanged" and self._attempt.planned_parts
             if is_only_split and not await self._has_unread_instruction("close"):
                 return
             await self._prepare_next_round(verdict, revision.snapshot)
@@ -143,8 +143,8 @@ class TaskRounds:
             self._enter(RoundPhase.SUBMIT)
         if is_allowed(state, change):
             self._enter(RoundPhase.SUBMIT)
-        has_new_instructions = state.request != self._attempt.request or state.rejections != change.rejections
-        if has_new_instructions and state.phase is not RoundPhase.WRITE:
+        is_edited_or_rejected = state.request != self._attempt.request or state.rejections != change.rejections
+        if is_edited_or_rejected and state.phase is not RoundPhase.WRITE:
             state.failures = 0
             self._enter(RoundPhase.WRITE)
         if self._evicted:
@@ -230,10 +230,11 @@ class TaskRounds:
         if not await self._passes_screening(revision):
             return None
         edited = await self._run_hooks(revision)
-        if edited and edited != revision and not await self._passes_screening(edited):
+        if not edited:
             return None
-        if edited:
-            await self._require_allowed_ci_files(edited)
+        if edited != revision and not await self._passes_screening(edited):
+            return None
+        await self._require_allowed_ci_files(edited)
         return edited
 
     async def _require_allowed_ci_files(self, revision: Revision) -> None:
@@ -392,7 +393,7 @@ class TaskRounds:
                 self._enter(RoundPhase.REPAIR, describe_failure(check, was_overtaken=True))
                 self._attempt.reporter.report(self._job, "overtaken", f"{self._back_with_agent}: {reason}")
                 self._contested = RepairHold([THE_CHECK])
-            case _:
+            case _:  # "check failed" or "push refused"
                 problem = f"`{check.command}` fails: {last_line(check.output)}"
                 await self._record_return(ChangeState.CHECK_FAILED, problem, verdict, snapshot)
                 feedback = describe_refusal(check) if verdict.kind == "push refused" else describe_failure(check)
@@ -406,10 +407,8 @@ class TaskRounds:
         self, state: ChangeState, reason: str, verdict: LandingVerdict, snapshot: Snapshot
     ) -> None:
         """Store a revision that has come back, so that review can show it."""
-        details = await describe_change(self._queue.git, self._queue.project, [snapshot])
+        details = await self._attempt.describe_work(snapshot, self._state.summary, self._state.author)
         details.check = verdict.check
-        details.summary = self._state.summary
-        details.agent = self._state.author
         self._job.note(f"{state.replace('_', ' ')}: {fit(self._job.mask(reason), REASON_BYTES_MAX)}")
         self._job.log(verdict.check.output, "check")
         await self._attempt.update_change(state, reason=fit(reason, REASON_BYTES_MAX), details=details)

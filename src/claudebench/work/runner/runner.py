@@ -70,10 +70,9 @@ class MergeQueueRunner:
         job.mask = self.queue.screener.mask
         try:
             pull_request = await self.queues.assign(job.task)
+            has_ended_pull = bool(pull_request and not pull_request.is_active)
             async with self.queues.use_lander(pull_request) as lander:
-                attempt = await self._land(
-                    job, lander, has_ended_pull=bool(pull_request and not pull_request.is_active)
-                )
+                attempt = await self._land(job, lander, has_ended_pull=has_ended_pull)
         except SeriesEnded as error:
             raise TaskInterrupted(error.reason, SERIES_END_S if self.queues.mode else UNPOLLED_END_S) from None
         except SeriesBlocked as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
-from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.model import list_names
 
@@ -34,12 +33,10 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     if commit != base:
         findings = await attempt.queue.screener.screen(base, commit, messages, attempt.change.allowed)
     if findings:
-        details = await describe_change(attempt.queue.git, attempt.queue.project, [revision.snapshot])
+        details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
         # The diff is withheld. Next to a secret that can be masked, there is often one that nothing recognises.
         details.diff = ""
         details.is_diff_cut = True
-        details.summary = state.summary
-        details.agent = state.author
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     elif attempt.change.findings:
         await attempt.update_change(ChangeState.WORKING, findings=[])
@@ -53,9 +50,7 @@ async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: R
         return []
     findings = await queue.screener.find_ci_changes(*revision.snapshot, is_ci_file, attempt.change.allowed)
     if findings:
-        details = await describe_change(queue.git, queue.project, [revision.snapshot])
-        details.summary = state.summary
-        details.agent = state.author
+        details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     return findings
 

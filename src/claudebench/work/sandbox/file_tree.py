@@ -202,7 +202,7 @@ def _open_folder(top: Path, relative: Path) -> Iterator[Path]:
 
 
 def _create_entry(path: Path, kind: int) -> None:
-    """Create a file or a folder, unless it exists. Anything of another kind has to give way."""
+    """Create a file or a folder, unless it exists. An entry of another kind is deleted, or renamed if a folder."""
     with suppress(FileNotFoundError):
         status = path.lstat()
         if stat.S_IFMT(status.st_mode) == kind:

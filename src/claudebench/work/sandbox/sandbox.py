@@ -93,7 +93,7 @@ class Sandbox:
             self.repository.git_dir.chmod(0o700)
 
     async def prepare(
-        self, environment: Mapping[str, str], program: str = "", *, can_move_refs: bool = False
+        self, environment: Mapping[str, str], program: str, *, can_move_refs: bool = False
     ) -> SandboxAccess:
         """Return the mounts and the complete environment for one run. Raises `SandboxNotStarted`.
 

@@ -225,6 +225,7 @@ def _find_git_settings(environment: Mapping[str, str], checkout: Path, untrusted
 def _read_git_settings(
     locations: tuple[tuple[str, str], ...], checkout: Path, untrusted: tuple[Path, ...], _files: tuple[StampedPath, ...]
 ) -> GitSettings:
+    """Return the settings. `_files` is only part of the cache key, so that an edited file is read again."""
     return copy_git_settings(dict(locations), checkout, untrusted)
 
 

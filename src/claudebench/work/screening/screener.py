@@ -1,6 +1,6 @@
 """Finds the secrets and huge files that a commit adds.
 
-Each changed file is searched as a whole. A secret is new unless the changed files had it before, or the target has it
+Each changed file is searched as a whole. A secret is new unless the same file had it before, or the target has it
 anywhere. A change without a secret costs two git processes.
 """
 

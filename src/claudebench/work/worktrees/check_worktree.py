@@ -17,7 +17,6 @@ from claudebench.work.worktrees.tracked_files import TrackedFiles
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.machine.project import Project
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 CHECK_CHANGED_FILES = (
@@ -30,15 +29,13 @@ SETUP_CHANGED_FILES = (
 )
 
 
-async def check_commit(
-    files: WorktreeDirectory, project: Project, commit: str, on_output: Callable[[bytes], None]
-) -> CheckResult:
+async def check_commit(files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None]) -> CheckResult:
     """Bring the check worktree to a commit, set it up if necessary, and run the check.
 
     A setup or check that changes a tracked file has failed.
     """
     included = await files.checkout.included_files()
-    digest = await files.setup_digest(project, commit, included)
+    digest = await files.setup_digest(commit, included)
     caches = BuildCaches(files)
     is_ready = False
     if files.has_switched_sandbox:  # what a sandbox has built must not run outside it
@@ -54,12 +51,12 @@ async def check_commit(
         await files.move_to(commit, base=commit)
     tracked = TrackedFiles(files)
     if not is_ready:
-        failure = await _set_up(files, project, tracked, digest, included, on_output=on_output)
+        failure = await _set_up(files, tracked, digest, included, on_output)
         if failure:
             return failure
     await asyncio.to_thread(caches.put_back)
 
-    result = await files.run(project.check, project, on_output)
+    result = await files.run(files.project.check, on_output)
     differences = await tracked.compare()
     if changed := [file.path for file in differences if file.is_modified]:
         files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
@@ -71,21 +68,19 @@ async def check_commit(
 
 async def _set_up(
     files: WorktreeDirectory,
-    project: Project,
     tracked: TrackedFiles,
     digest: str,
     included: list[str],
-    *,
     on_output: Callable[[bytes], None],
 ) -> CheckResult | None:
     """Run the setup, and return its failure, if any. `digest` is saved last, and only if later checks may reuse it."""
     try:
-        await files.set_up(project, "", included, task_files=[], on_output=on_output)
+        await files.set_up("", included, task_files=[], on_output=on_output)
     except SetupFailed as error:
         return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
-    if project.setup:
+    if files.project.setup:
         if changed := [file.path for file in await tracked.compare() if file.is_modified]:
-            return await tracked.fail(CheckResult("failed", project.setup), changed, SETUP_CHANGED_FILES)
+            return await tracked.fail(CheckResult("failed", files.project.setup), changed, SETUP_CHANGED_FILES)
         if await tracked.has_generated_files():  # their sources are unknown, so any commit can make them stale
             return None
     files.save(setup=digest)

@@ -141,7 +141,7 @@ async def open_checkout(directory: Path) -> Checkout:
         raise SettingsError("worktrees need git; install it") from None
     except GitError as error:
         raise SettingsError(
-            f"worktrees need a checkout of a Git repository, and {directory} is none ({error})"
+            f"worktrees need a checkout of a Git repository, and {directory} is not in one ({error})"
         ) from None
     git = Git(Path(top))
     if not await git.resolve("HEAD"):

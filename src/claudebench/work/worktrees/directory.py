@@ -74,8 +74,8 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
 
     Args:
         created_at: when its task was created.
-        base: the landed commit that the work is on top of; '' if the worktree does not exist.
-        head: the commit at which the worker last left the branch. `base` is known to be right for it.
+        base: the commit that the work is on top of; '' if the worktree does not exist.
+        head: the commit at which the worker last left the branch. If HEAD is still there, `base` is up to date.
         restored: the commits of an evicted change that have been applied to the work.
         stale_manifests: the manifests whose dependencies may not be installed.
         moving_to: the commit whose files are being written.
@@ -201,6 +201,7 @@ class WorktreeDirectory:
         self.branch = branch
         self.lock = lock
         self.record = record
+        self.project = project
         self.git_dir = _git_dir_of(checkout, path)
         # Keeps the base from garbage collection after the landing branch was rewritten.
         self._base_ref = f"refs/claudebench/bases/{path.name}"
@@ -372,21 +373,22 @@ class WorktreeDirectory:
         stamp, _, _ = self.record.setup_files.get(name, "").partition(" ")
         return stamp == _stamp(self.path / name)
 
-    async def list_manifests(self, project: Project) -> list[str]:
+    async def list_manifests(self) -> list[str]:
         """Return the tracked files that declare dependencies, or that the setup command names."""
         tracked = await self.git.run("ls-files", "-z")
-        return select_manifests(tracked.split("\0"), project)
+        return select_manifests(tracked.split("\0"), self.project)
 
     async def list_uncommitted(self) -> list[str]:
         """Return the modified, untracked and ignored paths. A new directory or a submodule is a single path."""
         files = await self.list_files("--modified", "--directory")
         return list(dict.fromkeys(file.path for file in files))
 
-    async def setup_digest(self, project: Project, commit: str, included: list[str]) -> str:
+    async def setup_digest(self, commit: str, included: list[str]) -> str:
         """Return a digest of the setup's inputs. The setup must run again when it changes.
 
         It covers the command, the included files, and the commit's manifests, submodules and files that it names.
         """
+        project = self.project
         tree_entries = []
         if project.setup:
             words = named_files(project.setup, project.directory)
@@ -400,8 +402,9 @@ class WorktreeDirectory:
         inputs = (SETUP_VERSION, project.setup, project.directory, tree_entries, stamps, self._overlay, *sandbox)
         return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
-    async def run(self, command: str, project: Project, on_output: Callable[[bytes], None]) -> CheckResult:
+    async def run(self, command: str, on_output: Callable[[bytes], None]) -> CheckResult:
         """Run the setup or the check in the project's folder."""
+        project = self.project
         if not self.has_folder(project.directory):
             problem = f"the project's folder {project.directory} is missing, or links out of the repository"
             return CheckResult("failed", command, output=f"[ClaudeBench: {problem}]")
@@ -431,25 +434,21 @@ class WorktreeDirectory:
             return await run_shell(command, access.variables, timeout_s, self.lock, on_output, mount_options=options)
 
     async def set_up(
-        self,
-        project: Project,
-        digest: str,
-        included: list[str],
-        task_files: list[str],
-        on_output: Callable[[bytes], None],
+        self, digest: str, included: list[str], task_files: list[str], on_output: Callable[[bytes], None]
     ) -> None:
         """Copy the included files and run the setup. Record all uncommitted files except `task_files` as its output.
 
         Raises:
             SetupFailed: the command failed.
         """
+        project = self.project
         possible_secrets = {path for path in included if not self.checkout.is_cache(path)}
         possible_secrets.update(self.record.included)
         self.save(setup="", task_files=task_files, included=sorted(possible_secrets), is_trimmed=False)
         await asyncio.to_thread(self.copy_from_checkout, included)
         result = None
         if project.setup:
-            result = await self.run(project.setup, project, on_output)
+            result = await self.run(project.setup, on_output)
             self.attach()
         listed = await self.list_files("--modified", "--directory") if result or included else []
         untracked = [file.path for file in listed if file.is_untracked]
@@ -515,7 +514,7 @@ def select_manifests(paths: list[str], project: Project) -> list[str]:
     return [path for path in paths if path in named or MANIFESTS.search(path)]
 
 
-def named_files(command: str, directory: str = "") -> set[str]:
+def named_files(command: str, directory: str) -> set[str]:
     """Return the paths that a shell command may read when it runs in `directory`: one for each of its words."""
     words = re.findall(r"[^\s'\";&|<>()=]+", command)
     return {os.path.normpath(Path(directory, word)) for word in words}

@@ -13,7 +13,6 @@ from claudebench.work.sandbox.sandbox import sandbox_folder
 from claudebench.work.worktrees.check_output import read_check_output
 
 if TYPE_CHECKING:
-    from claudebench.machine.project import Project
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 
@@ -26,11 +25,11 @@ async def find_leftovers(files: WorktreeDirectory) -> list[str]:
     return leftovers
 
 
-async def trim(files: WorktreeDirectory, project: Project) -> None:
+async def trim(files: WorktreeDirectory) -> None:
     """Delete a worktree's dependencies, caches and build output. The setup runs again if its task comes back."""
     files.attach()
     untracked = [file.path for file in await files.list_files("--directory") if file.is_untracked]
-    files.save(setup="", stale_manifests=await files.list_manifests(project))
+    files.save(setup="", stale_manifests=await files.list_manifests())
     await asyncio.to_thread(_delete_reproducible, files, untracked)
     files.save(is_trimmed=True)
 

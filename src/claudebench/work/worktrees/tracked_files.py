@@ -1,4 +1,4 @@
-"""Finds the tracked files that a setup or a check has changed. Its result is then about other code than the commit."""
+"""Finds the tracked files that a setup or a check has changed. Such a check has not tested the commit."""
 
 from __future__ import annotations
 

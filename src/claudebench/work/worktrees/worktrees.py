@@ -86,12 +86,10 @@ class Worktree:
     `lock` is a file descriptor. While it is open, no other program of the task starts.
     """
 
-    def __init__(
-        self, files: WorktreeDirectory, project: Project, change_id: str, on_output: Callable[[bytes], None]
-    ) -> None:
-        self._files = files
+    def __init__(self, files: WorktreeDirectory, change_id: str, on_output: Callable[[bytes], None]) -> None:
+        self.files = files
         self._git = files.git
-        self._project = project
+        self._project = files.project
         self._change_id = change_id
         self._on_output = on_output
         self.path = files.path
@@ -100,15 +98,10 @@ class Worktree:
         self.is_new = not files.record.base
         self.head_when_opened = files.record.head  # later commits were made without a worker
         self.state = files.record.state
-        self.is_base_unchecked = False  # the base has the task's pull request, so it can be why the setup fails
-        self.left_out: set[str] = set()  # the new files that the last snapshot took for the check's output
-        self.backups: list[str] = []  # the branches with work that was taken out of the files since they were opened
+        self.is_base_unchecked = False  # the base has the task's unchecked work, which may break the setup
+        self.left_out: set[str] = set()  # new files that the last snapshot omitted as the check's output
+        self.backups: list[str] = []  # the backup branches created since the worktree was opened
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
-
-    @property
-    def files(self) -> WorktreeDirectory:
-        """The worktree's files and git metadata."""
-        return self._files
 
     @property
     def location(self) -> dict[str, str]:
@@ -117,24 +110,24 @@ class Worktree:
 
     def describe_for_guard(self, epoch: int) -> dict[str, str]:
         """Return `location`, with what the guard needs to keep the agent of one attempt in this worktree."""
-        checkout = self._files.checkout
+        checkout = self.files.checkout
         folders = {"checkout": str(checkout.top), "gitDir": str(checkout.common_dir), "home": str(Path.home())}
         return {**self.location, **folders, "epoch": str(epoch)}
 
     @property
     def base(self) -> str:
-        """The landed commit that the work is on top of."""
-        return self._files.record.base
+        """The commit that the work is on top of."""
+        return self.files.record.base
 
     @property
     def head(self) -> str:
         """The commit at which the worker last left the branch."""
-        return self._files.record.head or self.base
+        return self.files.record.head or self.base
 
     @property
     def directory(self) -> Path:
         """Where the program runs: the project's folder, or the folder below it in which the worker was started."""
-        files = self._files
+        files = self.files
         started_in = files.checkout.subdirectory
         if Path(started_in).is_relative_to(self._project.directory) and files.has_folder(started_in):
             return self.path / started_in
@@ -147,42 +140,42 @@ class Worktree:
         """The complete environment of the program. `PORT` is a free port."""
         # Bun hard-links to its cache. `BUN_OPTIONS` could prevent that, but also reaches agents built with Bun.
         bun_cache = self.path / "node_modules/.cache/bun"
-        return {**self._files.environment, "PWD": str(self.directory), "BUN_INSTALL_CACHE_DIR": str(bun_cache)}
+        return {**self.files.environment, "PWD": str(self.directory), "BUN_INSTALL_CACHE_DIR": str(bun_cache)}
 
     @property
     def stale_manifests(self) -> list[str]:
         """The manifests whose dependencies the agent must install, because there is no setup or it has failed."""
-        return self._files.record.stale_manifests
+        return self.files.record.stale_manifests
 
     def clear_stale_manifests(self) -> None:
         """Record that an agent has finished a run in which it was asked to install the dependencies."""
         if self.stale_manifests:
-            self._files.save(stale_manifests=[])
+            self.files.save(stale_manifests=[])
 
     def has_restored(self, commits: Sequence[str]) -> bool:
         """Return whether `update` has applied all these commits to the work."""
-        return set(commits) <= set(self._files.record.restored)
+        return set(commits) <= set(self.files.record.restored)
 
     def save_state(self) -> None:
         """Write `state` to disk, where it stays until `remove`."""
-        self._files.save(state=self.state)
+        self.files.save(state=self.state)
 
     async def open(self, start: str, *, is_for_user: bool = False) -> None:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
             self.state.is_open_to_user = is_for_user
-            await self._files.move_to(start, base=start, head=start, is_sandboxed=bool(self._files.sandbox))
+            await self.files.move_to(start, base=start, head=start, is_sandboxed=bool(self.files.sandbox))
             await self._set_up(start, start, is_untouched=True)
             return
         if self.state.is_open_to_user:  # after an interrupted setup, any new file can be the user's
-            self._files.save(task_files=None)
+            self.files.save(task_files=None)
         snapshot = await self._save_work()
         self.state.is_open_to_user |= is_for_user
-        if self._files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
-            if not self._files.sandbox:
+        if self.files.has_switched_sandbox:  # what a sandbox has installed must not run outside it
+            if not self.files.sandbox:
                 self._on_output(SANDBOX_SWITCHED_OFF)
-            await trim(self._files, self._project)
-            self._files.save(is_sandboxed=bool(self._files.sandbox))
+            await trim(self.files)
+            self.files.save(is_sandboxed=bool(self.files.sandbox))
         await self._set_up(snapshot.base, snapshot.commit)
 
     async def snapshot(self) -> Snapshot:
@@ -219,21 +212,21 @@ class Worktree:
         return conflicts
 
     def adopt_conflicts(self, paths: list[str]) -> list[str]:
-        """Make the base's own conflicts a part of the task. Return those that are new, or still have markers."""
+        """Make the task resolve the conflicts in its base. Return those that are new, or still have markers."""
         new = set(paths).difference(self.state.shown_conflicts)
         if paths or self.state.shown_conflicts:
             self.state.shown_conflicts = paths
-            self._files.save(conflicts=sorted({*paths, *self._files.record.conflicts}), state=self.state)
-        return [path for path in paths if path in new or self._files.has_markers(path)]
+            self.files.save(conflicts=sorted({*paths, *self.files.record.conflicts}), state=self.state)
+        return [path for path in paths if path in new or self.files.has_markers(path)]
 
     async def repeat_setup(self, snapshot: Snapshot) -> None:
         """Run the setup again on the latest snapshot, although its inputs are the same."""
-        self._files.save(setup="")
+        self.files.save(setup="")
         await self._set_up(snapshot.base, snapshot.commit)
 
     def exclude(self, commit: str) -> None:
         """Stop counting a snapshot's content as work. The next `update` takes along only what was changed since."""
-        self._files.save(base=commit, conflicts=[])
+        self.files.save(base=commit, conflicts=[])
 
     async def discard(self) -> None:
         """Save the work on a backup branch, and `exclude` it."""
@@ -248,7 +241,7 @@ class Worktree:
         options = ("--numstat", "-z", "--ignore-submodules=all")
         # A running program can swap a path for a link while git reads it. What git finds there must not reach the
         # sandbox, neither as an LFS object nor as a name.
-        sandbox = self._files.sandbox
+        sandbox = self.files.sandbox
         storage = ("-c", f"lfs.storage={sandbox.folder / 'lfs'}") if sandbox else ()
         counted = await self._git.run(*storage, "diff-index", *options, self.base, "--", bytes_max=LISTING_BYTES_MAX)
         untracked = await self._git.run("ls-files", "-z", "--others", "--exclude-standard", bytes_max=LISTING_BYTES_MAX)
@@ -268,17 +261,17 @@ class Worktree:
 
     async def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
-        return [path for path in self._files.record.conflicts if self._files.has_markers(path)]
+        return [path for path in self.files.record.conflicts if self.files.has_markers(path)]
 
     async def remove(self) -> list[str]:
         """Delete the worktree and its branch.
 
         If that would lose uncommitted work, delete only what can be created again, and return the work's paths.
         """
-        files = self._files
+        files = self.files
         files.attach()
         if leftovers := await find_leftovers(files):
-            await trim(files, self._project)
+            await trim(files)
             return leftovers
         await files.delete()
         await files.delete_refs()
@@ -290,14 +283,14 @@ class Worktree:
         if not self.base:  # already removed
             return
         await self._save_work()
-        if self._files.record.head == self.base:
+        if self.files.record.head == self.base:
             leftovers = await self.remove()
             if not leftovers:
                 self.save_state()  # an agent that has asked a question resumes its conversation later
 
     async def _replay(self, snapshot: Snapshot, tip: str, restore: list[str]) -> tuple[str, list[str]]:
         """Apply the commits of `restore` and then the snapshot to `tip`. Return a commit, and its conflicts."""
-        git = self._files.checkout.git  # in the worktree, the agent's attributes would select the merge drivers
+        git = self.files.checkout.git  # in the worktree, the agent's attributes would select the merge drivers
         base, work = snapshot
         if work == base and not restore:
             return tip, []
@@ -321,7 +314,7 @@ class Worktree:
         """Return whether the commits already have the snapshot's work, as after a crash before the clean-up."""
         if not commits:
             return False
-        git = self._files.checkout.git
+        git = self.files.checkout.git
         other_paths = set(await git.changed_paths(snapshot.base, snapshot.commit))
         for commit in commits:
             other_paths.difference_update(await git.changed_paths(f"{commit}^", commit))
@@ -332,7 +325,7 @@ class Worktree:
 
     async def _move_work(self, new: Snapshot, conflicts: list[str], restored: list[str]) -> None:
         """Check out replayed work. All that follows from the move is recorded in one write, before it begins."""
-        files = self._files
+        files = self.files
         manifests = select_manifests(await self._git.changed_paths("HEAD", new.commit), self._project)
         needs_setup = bool(manifests and self._project.setup)
         if files.record.setup_files and not needs_setup:
@@ -351,9 +344,9 @@ class Worktree:
 
     async def _set_up(self, base: str, work: str, *, is_untouched: bool = False) -> None:
         """Run the setup if its inputs have changed. `work` is the commit with the task's change on top of `base`."""
-        files = self._files
+        files = self.files
         included = await files.checkout.included_files()
-        digest = await files.setup_digest(self._project, base, included)
+        digest = await files.setup_digest(base, included)
         if digest == files.record.setup:
             return
         # List the task's files first, so that they are not mistaken for the setup's output.
@@ -363,19 +356,19 @@ class Worktree:
             for name in await files.list_uncommitted():
                 task_files += files.task_files_in(name)
         try:
-            await files.set_up(self._project, digest, included, task_files or [], self._on_output)
+            await files.set_up(digest, included, task_files or [], self._on_output)
         except SetupFailed:
             if work == base and not self.is_base_unchecked:  # otherwise the agent may have to fix its own change
                 raise
             if not self.stale_manifests:  # no manifest is the known cause, so any dependency can be missing
-                files.save(stale_manifests=await files.list_manifests(self._project))
+                files.save(stale_manifests=await files.list_manifests())
 
     async def _save_work(self) -> Snapshot:
         """Commit the agent's work to the task's branch, whatever state the agent or a crash has left git in.
 
-        Return that commit with the landed commit that it builds on. The two are equal if the task has changed nothing.
+        Return that commit and its base. The two are equal if the task has changed nothing.
         """
-        files = self._files
+        files = self.files
         await self._repair_directory()
         names = ("HEAD", "HEAD^{tree}", f"refs/heads/{self.branch}", "MERGE_HEAD")
         head, head_tree, branch_tip, merge_head = await self._git.resolve_all(*names)
@@ -417,7 +410,7 @@ class Worktree:
 
     async def _repair_directory(self) -> None:
         """Recreate a worktree that was deleted or replaced, finish an interrupted move, and reconnect it to git."""
-        files = self._files
+        files = self.files
         if not self.path.is_dir() or self.path.is_symlink():
             commit = files.record.moving_to
             if not commit:
@@ -432,7 +425,7 @@ class Worktree:
     async def _find_original_head(self) -> str:
         """Return the commit at which an unfinished rebase or bisection started, or ''."""
         for name in STARTED_FROM:
-            if revision := read_small(self._files.git_dir / name):
+            if revision := read_small(self.files.git_dir / name):
                 commit = await self._git.resolve(os.fsdecode(revision).strip())
                 if commit:
                     return commit
@@ -440,18 +433,18 @@ class Worktree:
 
     async def _find_upstreams(self, parents: list[str]) -> list[str]:
         """Return the newest ancestors of `parents` that are not the agent's own commits."""
-        if parents == [self._files.record.head]:
+        if parents == [self.files.record.head]:
             return [self.base]
         work = parents[0]
         if len(parents) > 1:  # an unfinished merge: a temporary commit joins both histories
             work = await self._git.commit(f"{work}^{{tree}}", "Merge", *parents)
-        return await find_upstreams(self._files.checkout.git, self._project, self.base, work)
+        return await find_upstreams(self.files.checkout.git, self._project, self.base, work)
 
     async def _stage_files(self) -> None:
         """Stage the agent's files. `git add --all` is not safe, because it would run git in nested repositories."""
-        listed = await self._files.list_files("--modified", "--exclude-standard")
+        listed = await self.files.list_files("--modified", "--exclude-standard")
         if conflicts := {file.path for file in listed if file.is_unmerged}:
-            self._files.save(conflicts=sorted({*conflicts, *self._files.record.conflicts}))
+            self.files.save(conflicts=sorted({*conflicts, *self.files.record.conflicts}))
 
         candidates = []
         # Tracked files come first: a file that has become a directory must leave the index before its content enters.
@@ -463,7 +456,7 @@ class Worktree:
         untracked = [file.path for file in candidates if file.is_untracked]
         self.left_out = self._check_output_among(untracked)
         foreign = self._foreign_files(untracked) | self.left_out
-        behind_links = {file.path for file in candidates if self._files.is_behind_link(file.path)}
+        behind_links = {file.path for file in candidates if self.files.is_behind_link(file.path)}
 
         # Writing an entry again clears its flags. An entry with mode 0 removes the path.
         null_object = "0" * len(self.base)
@@ -503,7 +496,7 @@ class Worktree:
 
     def _foreign_files(self, paths: list[str]) -> set[str]:
         """Return the paths that are not the agent's work: included files (possibly secrets), caches, setup output."""
-        files = self._files
+        files = self.files
         included = set(files.record.included)
         markers = [path for path in paths if path.endswith(CACHE_MARKERS)]
         cache_folders = tuple(f"{os.path.dirname(marker)}/" for marker in markers)  # noqa: PTH120
@@ -518,7 +511,7 @@ class Worktree:
         """Return the build output and reports that the agent's own run of the check has left."""
         if not new_files or not self._project.check:
             return set()
-        output = read_check_output(self._files)
+        output = read_check_output(self.files)
         return {path for path in new_files if output.is_left_out(self.path, path)}
 
     async def _update_index(self, option: str, lines: list[str]) -> None:
@@ -577,13 +570,13 @@ class Worktrees:
             async with self._lock(name, f"claudebench/{name}", task["createdAt"]) as files:
                 if not files:  # the name is taken, so try `t-17-2`, `t-17-3` and so on
                     continue
-                worktree = Worktree(files, self.project, change_id_of(task["id"], task["createdAt"]), on_output)
+                worktree = Worktree(files, change_id_of(task["id"], task["createdAt"]), on_output)
                 worktree.is_base_unchecked = is_base_unchecked
                 try:
                     await worktree.open(start, is_for_user=is_for_user)
                     yield worktree
                 finally:
-                    with suppress(GitError, OSError):  # it stays; the outcome of the task does not change
+                    with suppress(GitError, OSError):  # the worktree stays, and the task's outcome is unchanged
                         if not is_for_user:
                             await worktree.close()
                 return
@@ -593,7 +586,7 @@ class Worktrees:
         if not self.project.check:
             return CheckResult("unchecked")
         async with self.lock_check_worktree() as files:
-            return await check_commit(files, self.project, commit, on_output)
+            return await check_commit(files, commit, on_output)
 
     @asynccontextmanager
     async def lock_check_worktree(self) -> AsyncIterator[WorktreeDirectory]:
@@ -620,7 +613,7 @@ class Worktrees:
         """Delete a worktree's dependencies, caches and build output, unless it is in use."""
         async with self._lock(stored.name, f"claudebench/{stored.name}", stored.created_at, wait=False) as files:
             if files and files.is_intact:
-                await trim(files, self.project)
+                await trim(files)
 
     @asynccontextmanager
     async def scratch(self, commit: str) -> AsyncIterator[WorktreeDirectory]:

@@ -86,7 +86,7 @@ async def task(shop: Path, **settings: Any) -> AsyncIterator[Worktree]:
 
 async def run(worktree: Worktree, script: str) -> str:
     """Run a script as a setup is run, and return its output."""
-    result = await worktree.files.run(script, Project(target="main"), lambda _: None)
+    result = await worktree.files.run(script, lambda _: None)
     return result.output
 
 

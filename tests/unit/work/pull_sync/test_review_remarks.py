@@ -12,7 +12,7 @@ from claudebench.work.pull_sync.reviews import describe_remarks, find_new_remark
 
 ADA = ForgeAuthor("ada", "writer")
 BOT = ForgeAuthor("linter", "bot")
-COMMENT = ForgeComment(id=1, url="", body="", author=ADA, created_at=0, updated_at=0)
+COMMENT = ForgeComment(id=1, body="", author=ADA)
 IGNORED = ["LGTM, thanks!", "Looks good to me now :+1:", "\U0001f389", "@bob your view?", "/retest", "> Do it\n\nOK"]
 REQUESTS = ["LGTM, but rename it", "Not good", "Yes", "@dev rename it", "/etc/shop is wrong", "请改名"]
 REQUESTS += ["@claude rename it", "@bob @Dev rename it", "/tmp is not portable"]
@@ -28,7 +28,6 @@ def test_a_reply_is_judged_by_its_own_author() -> None:
     """A writer's reply in a bot's dismissed review arrives, but the bot's text does not."""
     first = ForgeLineComment(
         id=1,
-        url="",
         body="EVIL",
         author=BOT,
         created_at=0,
@@ -39,9 +38,7 @@ def test_a_reply_is_judged_by_its_own_author() -> None:
         thread="1",
     )
     comments = (first, replace(first, id=2, body="Do that", author=ADA))
-    review = ForgeReview(
-        id=1, url="", body="EVIL", author=BOT, verdict="dismissed", commit="", submitted_at=0, comments=comments
-    )
+    review = ForgeReview(id=1, body="EVIL", author=BOT, verdict="dismissed", submitted_at=0, comments=comments)
 
     [remark] = find_new_remarks([review], [], (), "dev")
 

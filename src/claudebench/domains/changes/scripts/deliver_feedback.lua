@@ -64,7 +64,7 @@ local c = change_of(t) or new_change(change_id_of(t), p.series, t)
 refusal = refuse_more_changes(c.listed_in and 0 or 1)
 if refusal then return refusal end
 
--- A guest's words may reach only the guest's own agents, and only a task's comments are filtered like that.
+-- Text from another user must not instruct the task's agent. Only comments are filtered by author, so send it as one.
 if refuse_task(t) then
   feedback.reason = feedback.reason .. describe_comments(feedback.comments) .. '\n\n' .. feedback.output
   feedback.comments = {}

@@ -14,7 +14,7 @@ local function refuse_requester(c)
     '; ask them to merge it')
 end
 
-local function refuse_unapproved(c)
+local function refuse_without_approval(c)
   if c.approved_by then return nil end
   return refuse(CONFLICT, name_change(c) .. ' is not approved; approve it first')
 end
@@ -29,7 +29,7 @@ for _, reviewed in ipairs(cmsgpack.unpack(packed_changes)) do
   if refusal then return refusal end
   local is_repeated = is_listed[c.id] or c.merge_requested_by or c.state == 'merged' or c.is_unpushed
   if not is_repeated then
-    refusal = refuse_unmergeable(c, reviewed.digest) or refuse_unapproved(c)
+    refusal = refuse_unmergeable(c, reviewed.digest) or refuse_without_approval(c)
     if refusal then return refusal end
     is_listed[c.id] = true
     requested[#requested + 1] = c

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import join_names
 from claudebench.work.model import Revision, Snapshot
+from claudebench.work.sandbox.git_view import VISIBLE_REFS
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 TOOL_FOLDERS = (".venv/bin", "node_modules/.bin")
 USER_SETTINGS = r"^(core\.hookspath|user\.(name|email))$"
-VISIBLE_REFS = ("refs/heads", "refs/remotes", "refs/tags")
 
 
 class AcceptedRevision(NamedTuple):
@@ -48,7 +48,7 @@ class CommitHooks:
         self._found: set[str] = set()  # the titles of the hooks that could run in any worktree
 
     async def announce_start(self, check_worktree: Path) -> None:
-        """Name the hooks when a worker starts. If no setup has installed their tools yet, the first task does that."""
+        """List the hooks when a worker starts. If no setup has installed their tools yet, the first task lists them."""
         if not self._project.setup or check_worktree.is_dir():  # noqa: ASYNC240
             await self.find(check_worktree)
 
@@ -119,7 +119,7 @@ class CommitHooks:
         return AcceptedRevision(revision._replace(snapshot=Snapshot(snapshot.base, commit)), sorted(staged.fixed_paths))
 
     async def explain(self, error: CommitHookBroken, files: WorktreeDirectory) -> str:
-        """Return the message about a broken hook. If it ran in a sandbox, add what that withholds."""
+        """Return the message about a broken hook. If it ran in a sandbox, add what the sandbox withholds."""
         if not files.sandbox:
             return str(error)
         clues = await find_clues(files, self._project, error.result)

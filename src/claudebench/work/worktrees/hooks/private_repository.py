@@ -18,7 +18,7 @@ import msgspec
 
 from claudebench.work.files import erase, read_small
 from claudebench.work.git import format_setting
-from claudebench.work.sandbox.git_view import STORAGE
+from claudebench.work.sandbox.git_view import COPIED_FILES, STORAGE
 from claudebench.work.sandbox.policy import Mount
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
 
@@ -120,7 +120,7 @@ class PrivateRepository:
         for name, text in contents.items():
             (git_dir / name).parent.mkdir(parents=True, exist_ok=True)
             (git_dir / name).write_bytes(os.fsencode(f"{text}\n"))
-        for name in ("shallow", "info/exclude", "info/attributes", "refs/remotes/origin/HEAD"):
+        for name in COPIED_FILES:
             if (common_dir / name).is_file():
                 (git_dir / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(common_dir / name, git_dir / name)

@@ -1,4 +1,4 @@
-"""Passes a staged change and its message through hooks, and decides whether a failure is the change's fault."""
+"""Passes a staged change and its message through hooks, and decides whether the change has caused a failure."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class StagedCommit:
     async def run_pre_commit(self, hook: CommitHook, *, is_retry: bool) -> None:
         """Run a `pre-commit` hook, and stage what it fixes in the change's files.
 
-        `is_retry` means that a round has failed.
+        `is_retry` means that the agent has already had a chance to repair a failure.
 
         Raises:
             CommitRefused: it fails because of the change.
@@ -101,7 +101,7 @@ class StagedCommit:
             raise CommitRefused(msgspec.structs.replace(first.result, output=output))
 
     async def run_commit_msg(self, hook: CommitHook, message: str, *, is_retry: bool = False) -> str:
-        """Run a `commit-msg` hook, and return the message with its edits. `is_retry` means that a round has failed.
+        """Run a `commit-msg` hook, and return the message with its edits. `is_retry` is as for `run_pre_commit`.
 
         Raises:
             CommitRefused: it refuses this message.

@@ -28,7 +28,7 @@ local function refuse_unmergeable(c, digest)
   if digest ~= c.digest then return refuse_as_changed(c) end
 end
 
--- Returns an error if a change is approved and merged on a forge.
+-- Returns an error if a change belongs to a pull request, because only the forge can approve and merge it.
 local function refuse_pull_change(c)
   local p = is_pull_series(c.series) and load_pull_request(c.series)
   if not p then return nil end
