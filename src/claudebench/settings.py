@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 FILE = "config.toml"
 PREFIX = "CLAUDEBENCH_"
 SECRET_NAMES = frozenset({"token"})
-CLIENT_NAMES = frozenset({"url", "token_file", "hook_token", "server_user", "task"})
+CLIENT_NAMES = frozenset({"url", "token_file", "hook_token", "server_user", "task", "epoch", "in_sandbox", "lock_term"})
 """`CLAUDEBENCH_*` variables that only clients read. A server ignores them instead of rejecting them as unknown."""
 INTERNAL_NAMES = frozenset({"timeouts"})
 """Settings for tests, which the reference and `config show` leave out."""

@@ -90,6 +90,15 @@ def test_unknown_variable_like_nothing_offers_nothing(monkeypatch: pytest.Monkey
         load()
 
 
+@pytest.mark.parametrize("name", ["TASK", "EPOCH", "IN_SANDBOX", "LOCK_TERM"])
+def test_variables_that_we_set_are_known(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """A program that `claudebench work` or `claudebench lock run` starts can run any other command."""
+    expected = load()
+    monkeypatch.setenv(f"CLAUDEBENCH_{name}", "1")
+
+    assert load() == expected
+
+
 def test_variable_of_the_client_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
     """CLAUDEBENCH_URL is for the commands that call a server and does not hinder `up`."""
     monkeypatch.setenv("CLAUDEBENCH_URL", "http://127.0.0.1:7420")
