@@ -48,7 +48,6 @@ class WorkerOptions(NamedTuple):
     max_: int | None = None
     roles: str = ""
     types: str = ""
-    name: str = "worker"
     timeout: str | None = None
     setup: str | None = None
     check: str | None = None
@@ -181,9 +180,6 @@ def work(
 )
 @click.option("--roles", metavar="A,B", default="", help="Roles of this worker. It also gets tasks that need no role.")
 @click.option("--types", metavar="A,B", default="", help="Only tasks of these types, instead of those without a type.")
-@click.option(
-    "--name", default="worker", show_default=True, help="Start of the name under which the worker is registered."
-)
 @click.option(
     "--timeout", metavar="TIME", help="Time limit of a program, such as 30m or 2h. Exceeding it fails the attempt."
 )
@@ -343,7 +339,6 @@ def _create_plan(options: WorkerOptions, programs: Sequence[Program], agent_name
     return WorkerPlan(
         programs=programs,
         agent_names=agent_names,
-        name=options.name,
         min_concurrency=min_concurrency,
         max_concurrency=max_concurrency,
         roles=_split_names(options.roles),

@@ -1,7 +1,7 @@
 """Finds the forge behind a git remote or an issue's URL, and the token that is meant for it.
 
 No host is probed, since any host can pretend to be a forge. The user's own settings name the host of each token:
-GH_HOST, GITEA_URL, FORGEJO_URL or a login of `gh`. They also determine which API the host has.
+GH_HOST, GITEA_URL or a login of `gh`. They also determine which API the host has.
 """
 
 from __future__ import annotations
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 ForgeKind = Literal["github", "gitea"]
 
 PROGRAM_TIMEOUT_S = 30.0
-GITEA_VARIABLES = {"GITEA_URL": "GITEA_TOKEN", "FORGEJO_URL": "FORGEJO_TOKEN"}
 GITHUB_ALIASES = frozenset({"www.github.com", "ssh.github.com"})
 DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 _HOST = r"(?P<host>\w[\w.-]*|\[[\d:a-fA-F]+\])"
@@ -136,10 +135,11 @@ async def _list_ssh_sites(host: str) -> list[str]:
     settings = await _read_output("ssh", "-G", "--", host)
     hosts = [name.lower() for name in (*re.findall(r"^hostname (\S+)$", settings, re.MULTILINE), host)]
     # An ssh URL lacks the site's port and sub-path, and its host can be a sibling such as ssh.example.com.
-    gitea_sites = filter(None, map(_configured_site, GITEA_VARIABLES))
-    nearby_sites = [site for site in gitea_sites if any(_shares_domain(site, name) for name in hosts)]
-    own_sites = [_normalise_site(f"https://{name}") for name in hosts]
-    return [site for site in dict.fromkeys((*own_sites, *nearby_sites)) if site]
+    sites = [_normalise_site(f"https://{name}") for name in hosts]
+    gitea_site = _configured_site("GITEA_URL")
+    if any(_shares_domain(gitea_site, name) for name in hosts):
+        sites.append(gitea_site)
+    return [site for site in dict.fromkeys(sites) if site]
 
 
 def _shares_domain(site: str, host: str) -> bool:
@@ -183,13 +183,12 @@ async def _find_login(repository: ForgeRepository, *, is_remote: bool) -> ForgeL
     host = repository.site.partition("://")[2]
     if token := _read_variable(*_github_variables_for(host)):
         return ForgeLogin(repository, "github", token)
-    for url_variable, token_variable in GITEA_VARIABLES.items():
-        site = _configured_site(url_variable)
-        if not site and is_remote and is_loopback(repository.site):
-            site = repository.site
-        token = _read_variable(token_variable)
-        if token and site.partition("://")[2] == host:
-            return ForgeLogin(replace(repository, site=site), "gitea", token)
+    site = _configured_site("GITEA_URL")
+    if not site and is_remote and is_loopback(repository.site):
+        site = repository.site
+    token = _read_variable("GITEA_TOKEN")
+    if token and site.partition("://")[2] == host:
+        return ForgeLogin(replace(repository, site=site), "gitea", token)
     # gh returns github.com's token for every name that ends like that host, even for `example.com/x.github.com`.
     if "/" in host or host.endswith(".github.com"):
         return None

@@ -35,7 +35,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     for name in TOKEN_VARIABLES:
         monkeypatch.setenv(name, name)
-    for name in ("GH_HOST", "GITEA_URL", "FORGEJO_URL"):
+    for name in ("GH_HOST", "GITEA_URL"):
         monkeypatch.delenv(name, raising=False)
     folder = scratch_repository(tmp_path / "shop")
     git(folder, "config", "url.git@github.com:.insteadOf", "hub:")
@@ -57,7 +57,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("git@known.example:acme/shop", {}, "known.example", "gh"),
         ("https://git.example.com:3000/code/acme/shop.git", GITEA, "git.example.com:3000/code", "GITEA_TOKEN"),
         ("ssh://git@ssh.example.com:2222/acme/shop.git", GITEA, "git.example.com:3000/code", "GITEA_TOKEN"),
-        ("git@codeberg.org:acme/shop", {**GITEA, "FORGEJO_URL": "codeberg.org"}, "codeberg.org", "FORGEJO_TOKEN"),
+        ("git@codeberg.org:acme/shop", {"GITEA_URL": "codeberg.org"}, "codeberg.org", "GITEA_TOKEN"),
         ("http://[::1]:3000/acme/shop.git", {}, "[::1]:3000", "GITEA_TOKEN"),
     ],
 )
@@ -69,7 +69,7 @@ async def test_a_remote_gets_its_hosts_token(
     with patch.dict(os.environ, variables):
         login = await find_remote_login(Git(shop), "origin")
     assert (login.repository.key, login.token.secret) == (f"{host}/acme/shop", token)
-    assert (login.kind == "gitea") == (token in {"GITEA_TOKEN", "FORGEJO_TOKEN"})
+    assert (login.kind == "gitea") == (token == "GITEA_TOKEN")
 
 
 @for_each_row(
@@ -85,7 +85,7 @@ async def test_a_remote_gets_its_hosts_token(
         ("https://evil.ghe.com/acme/shop", {}),
         ("https://github.com/acme/shop", {"GH_HOST": "acme.ghe.com"}),
         ("https://git.example.com:3000/other/acme/shop", GITEA),
-        ("http://localhost:3000/acme/shop", {**GITEA, "FORGEJO_TOKEN": ""}),
+        ("http://localhost:3000/acme/shop", GITEA),
         ("/srv/acme/shop.git", {}),
     ],
 )
