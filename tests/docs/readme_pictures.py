@@ -1,4 +1,4 @@
-"""Records a terminal and the dashboard for `scripts/pictures`: `python -m tests.docs.readme_pictures CAST PNG`.
+"""Records a terminal for `scripts/pictures`: `python -m tests.docs.readme_pictures CAST`.
 
 The server, the commands and their output are real, and the agents are stand-ins. The recording has a pace of its own,
 at which a user can read it.
@@ -9,13 +9,11 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import shutil
 import sys
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from playwright.async_api import async_playwright, expect
 from tests.docs.newcomer import start_newcomer, write, write_test
 from tests.support.terminal import SEQUENCE, open_terminal
 
@@ -47,7 +45,6 @@ SHOP = (
     "mkdir notes",
     *(write(name, "mine") for name in (".env", "notes/ideas.md", "notes/suppliers.md")),
 )
-LATER = ("1. Round to five cents", "2. Add coffee", "3. Export orders as CSV", "4. Print a menu (after: 2)")
 
 
 def after(commit: str) -> str:
@@ -74,9 +71,6 @@ SCRIPT = {
         [write("receipt.py", "from money import euros", "from prices import *", "print(euros(TEA * (1 + TAX)))"), "Ok"]
     ],
     "Tidy up": [["git clean -fdxq", "I have removed all untracked files."]],
-    "Round to five cents": [["cat money.py", "claudebench task finish question 'Round each item, or the total?'", ""]],
-    "Add coffee": [["cat prices.py", "pytest -q test_prices.py", ""]],
-    "Export orders as CSV": [["cat receipt.py", write("export.py", "import csv"), "pytest -q", ""]],
 }
 
 
@@ -148,8 +142,6 @@ async def record(ada: Newcomer, shop: Path) -> str:
     recording.show(CLEAR + PROMPT, LINE_S)
     await recording.type("claudebench review")
     await recording.type("claudebench review merge t-1 t-3")
-    code, printed = await ada.type("claudebench review merge --yes", shop)  # the rest, for the dashboard
-    assert not code, printed
     recording.show(CLEAR + PROMPT, LINE_S)
     await recording.type("claude -p 'Tidy up'")
     code, listed = await ada.type("claudebench undo --json", shop)
@@ -159,38 +151,15 @@ async def record(ada: Newcomer, shop: Path) -> str:
     return "".join(f"{json.dumps(event)}\n" for event in recording.events)
 
 
-async def take_screenshot(ada: Newcomer, shop: Path) -> bytes:
-    """Start another backlog, and return a picture of the first page while the agents work."""
-    await ada.type(f"{write('../later.md', *LATER)}; claudebench task import ../later.md", shop)
-    (shop.parent / "bin" / "pytest").write_text("#!/bin/sh\nsleep 600\n")  # keeps the agents at work
-    (shop.parent / "bin" / "pytest").chmod(0o755)
-    work = ("claudebench", "work", "--agents", "3")
-    async with (
-        open_terminal(work, ada.environment, shop, columns=COLUMNS, rows=ROWS) as worker,
-        async_playwright() as playwright,
-    ):
-        await eventually(lambda: "asks you" in worker.output, STEP_WITHIN_S)
-        await eventually(lambda: list(shop.parent.glob("shop.worktrees/*/export.py")), STEP_WITHIN_S)
-        async with ada.server.client() as client:
-            reply = await client.post("/session", b"{}", {"Authorization": f"Bearer {ada.server.operator_token}"})
-        browser = await playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        page = await browser.new_page(viewport={"width": 1200, "height": 690})
-        await page.goto(f"{ada.server.url}/login?code={reply.json['loginCode']}")
-        await expect(page.locator(".conn")).to_have_attribute("data-state", "live", timeout=STEP_WITHIN_S * 1000)
-        assert str(shop.parent) not in await page.inner_text("body")
-        return bytes(await page.screenshot())
-
-
-async def main(home: Path) -> tuple[str, bytes]:
-    """Return the recording and the screenshot."""
+async def main(home: Path) -> str:
+    """Return the recording."""
     async with start_newcomer(home, SCRIPT) as ada:
         code, printed = await ada.type("\n".join(("mkdir shop; cd shop", *SHOP)), home)
         assert not code, printed
-        return await record(ada, home / "shop"), await take_screenshot(ada, home / "shop")
+        return await record(ada, home / "shop")
 
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
-        cast, picture = asyncio.run(main(Path(name).resolve() / "ada"))
+        cast = asyncio.run(main(Path(name).resolve() / "ada"))
     Path(sys.argv[1]).write_text(cast)
-    Path(sys.argv[2]).write_bytes(picture)
