@@ -45,28 +45,34 @@ while os.path.exists(os.environ["HOLD_CHECK"]):
 from prices import TEA
 assert TEA > 0
 """
+COMMIT_HOOK = """\
+#!/bin/sh
+head -n 1 "$1" | grep -qE '^(feat|fix|docs|chore): ' || { echo 'Begin the subject with a type, such as feat:'; exit 1; }
+"""
 FILES = {"todo.md": TODO, "prices.py": "TEA = 400\n", "test_shop.py": TESTS}
 SCRIPT = {
-    "Add a discount": AgentScript({"prices.py": "DISCOUNT = 0.1\n"}, "Added DISCOUNT."),
-    "Add tax": AgentScript({"prices.py": "TAX = 0.2\n"}, "Added TAX to prices.py.", commits=True),
+    "Add a discount": AgentScript({"prices.py": "DISCOUNT = 0.1\n"}, "feat: add a discount", first_summary="Done!"),
+    "Add tax": AgentScript({"prices.py": "TAX = 0.2\n"}, "feat: add the tax rate", commits=True),
     "Format prices": AgentScript(
         {
             "money.py": "def euros(cents):\n    return f'{cents / 10:.2f}'\n",
             "test_shop.py": "from money import euros\nassert euros(400) == '4.00', f'{euros(400)} is not 4.00'\n",
         },
-        "Added euros(). All tests pass.",
+        "feat: format prices in euros\n\nAll tests pass.",
         repair=("/ 10:", "/ 100:"),
     ),
-    "Ignore the build folder": AgentScript({".gitignore": "build/\n"}, "Ignored build/.", command=DANGEROUS_COMMAND),
+    "Ignore the build folder": AgentScript(
+        {".gitignore": "build/\n"}, "chore: ignore build/", command=DANGEROUS_COMMAND
+    ),
     "Print a receipt": AgentScript(
         {
             "receipt.py": "from money import euros\nfrom prices import TAX, TEA\nTOTAL = euros(TEA * (1 + TAX))\n",
             "test_shop.py": "from receipt import TOTAL\nassert TOTAL == '4.80'\n",
         },
-        "Added receipt.py.",
+        "feat: print a receipt",
     ),
     "Write a README": AgentScript(
-        {"README.md": "# Shop\n"}, "Wrote README.md.", revised_files={"README.md": f"Prices are in euros ({RUN}).\n"}
+        {"README.md": "# Shop\n"}, "docs: add a README", revised_files={"README.md": f"Prices are in euros ({RUN}).\n"}
     ),
 }
 
@@ -100,6 +106,10 @@ class Demo:
         self._worker: asyncio.subprocess.Process
         self._hold_check = project.folder / "hold-check"  # no check ends while this file exists
         project.environment.update(CLAUDEBENCH_URL=url, HOLD_CHECK=str(self._hold_check))
+        hook = project.top / ".git" / "hooks" / "commit-msg"
+        hook.parent.mkdir(exist_ok=True)
+        hook.write_text(COMMIT_HOOK)
+        hook.chmod(0o755)
 
     async def run(self) -> dict[str, Any]:
         """Import the backlog, let the agents do it, merge their work, and return the result of `_verify_main`."""
@@ -116,31 +126,33 @@ class Demo:
                 self._worker.kill()
             await self._worker.wait()
         self._run_command("claudebench review merge --yes")
+        self._run_command("git log --reverse --format=%s")
         return self._verify_main()
 
     async def _show_mistakes(self) -> None:
-        """Show a conflict, a failed check and a dangerous command."""
+        """Show a refused commit message, a conflict, a failed check and a dangerous command."""
         await self._wait_for("journal", id="t-2")  # it has begun without the change of t-1
-        self._show("\n1. Two agents change the same line. The second one gets the conflict back and resolves it.")
-        await self._finish("t-1", "landed")
+        self._show("\n1. The project's commit hook refuses a message, so the agent writes another one.")
+        await self._finish("t-1", "hook failed", "landed")
+        self._show("\n2. Another agent has changed the same line. It gets the conflict back and resolves it.")
         await self._finish("t-2", "conflict", "landed")
-        self._show('\n2. An agent reports "All tests pass". They do not, so the task goes back with the output.')
+        self._show('\n3. An agent reports "All tests pass". They do not, so the task goes back with the output.')
         await self._finish("t-3", "check failed")
         output = (await self._wait_for("journal", id="t-3", feedback="check failed"))["task"]["feedback"]["output"]
         self._show_event("t-3", "reads", output.strip().splitlines()[-1])
         await self._finish("t-3", "landed")
-        self._show(f"\n3. An agent wants to run `{DANGEROUS_COMMAND}`. The guard checks each command first.")
+        self._show(f"\n4. An agent wants to run `{DANGEROUS_COMMAND}`. The guard checks each command first.")
         hook = (await self._wait_for("journal", id="t-4"))["hook"]
         _require(hook.get("permissionDecision") == "deny", "the guard did not deny the command")
         self._show_event("t-4", "denied", hook["permissionDecisionReason"])
 
     async def _show_batch(self) -> None:
         """Show what a dependent task receives, and let two changes queue up behind a check."""
-        self._show("\n4. The receipt has waited for t-2 and t-3. Its agent starts with their code and their summaries.")
+        self._show("\n5. The receipt has waited for t-2 and t-3. Its agent starts with their code and their summaries.")
         for dependency in (await self._wait_for("journal", id="t-5"))["task"]["dependencies"]:
             self._show_event("t-5", "reads", f"{dependency['id']}: {dependency['summary']}")
         await self._wait_for("journal", id="t-6")
-        self._show("\n5. Two agents finish while t-4 is being checked. Their changes share the next check.")
+        self._show("\n6. Two agents finish while t-4 is being checked. Their changes share the next check.")
         self._hold_check.touch()
         await self._finish("t-4")
         await self._wait_for("events", event="checking", text="t-4")
@@ -155,7 +167,7 @@ class Demo:
 
     def _show_review(self) -> None:
         """Reject one change, and merge two that are not adjacent in the series."""
-        self._show("\n6. You send one change back, and merge only two of the others.")
+        self._show("\n7. You send one change back, and merge only two of the others.")
         self._run_command("claudebench review")
         self._run_command('claudebench review reject t-6 "Name the currency"')
         self._run_command("claudebench review merge t-1 t-4 --yes")
@@ -164,7 +176,7 @@ class Demo:
 
     async def _show_kill(self) -> None:
         """Kill the worker during the rejected change's revision, and let another one finish it."""
-        self._show("\n7. The worker is killed (kill -9) while the README is half revised. The next one continues it.")
+        self._show("\n8. The worker is killed (kill -9) while the README is half revised. The next one continues it.")
         (self._project.folder / "t-6").unlink()
         await self._start_worker()
         run = await self._wait_for("journal", id="t-6", is_revision=True)

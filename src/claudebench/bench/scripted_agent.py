@@ -26,6 +26,8 @@ class AgentScript(NamedTuple):
 
     Args:
         files: the text that it appends to each file, unless the file has it.
+        summary: its last message, which becomes the commit message.
+        first_summary: replaces `summary` until a commit hook has refused the change.
         repair: the text that it replaces after a failed check, and the replacement.
         revised_files: replaces `files` once the task has a comment, such as the reason for a rejection.
         commits: whether it commits its work.
@@ -35,6 +37,7 @@ class AgentScript(NamedTuple):
 
     files: dict[str, str]
     summary: str
+    first_summary: str = ""
     repair: tuple[str, str] = ("", "")
     revised_files: dict[str, str] | None = None
     commits: bool = False
@@ -59,7 +62,7 @@ def main(folder: Path) -> None:
         content = path.read_text() if path.exists() else ""
         if feedback == "conflict":
             content = MARKERS.sub("", content)
-        elif feedback:  # the check has failed
+        elif feedback == "check failed":
             content = content.replace(text, repaired)
         if addition not in content and repaired not in content:
             content += addition
@@ -75,7 +78,8 @@ def main(folder: Path) -> None:
         subprocess.run("git add -A && git commit -qm wip", shell=True, check=False)  # noqa: S602, S607
     while script.waits and not (folder / task["id"]).exists():
         time.sleep(0.02)
-    sys.stdout.write(f"{script.summary}\n")
+    summary = script.first_summary if script.first_summary and not feedback else script.summary
+    sys.stdout.write(f"{summary}\n")
 
 
 def _send_to_hook(command: str, session: str) -> dict[str, str]:

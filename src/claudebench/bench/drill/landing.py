@@ -52,7 +52,7 @@ def script_of(number: int) -> AgentScript:
         mistake = f"port {group}" if place in (4, 5) else "bug"
         files[f"code-{number}.txt"] = f"{mistake}\n"
         repair = (mistake, "repaired")
-    return AgentScript(files, f"Did task {number}.", repair, commits=number % 3 == 0)
+    return AgentScript(files, f"Did task {number}.", repair=repair, commits=number % 3 == 0)
 
 
 class LandingEvidence(NamedTuple):
