@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 import pytest
@@ -284,3 +284,32 @@ async def test_refusals_go_to_the_agent_and_a_broken_hook_pauses(backlog: Backlo
     review = (await backlog.review()).out
     assert "pre-commit hook" in review
     assert "a:bad" in review
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize(
+    ("script", "edits"),
+    [
+        (REFUSE_BAD, {}),
+        ("true", {}),
+        ("git stash -q; false", {}),
+        ("echo late > b; grep -q fixed a || echo fixed > a", {"a": "fixed", "b": "late"}),
+    ],
+)
+async def test_the_users_work_survives_the_hooks(
+    shop: Path, monkeypatch: pytest.MonkeyPatch, script: str, edits: dict[str, str], *, is_killed: bool
+) -> None:
+    """A taken-over worktree keeps its files, its edits to a hook, and whatever was edited while the hook ran."""
+    install(shop, "tools/pre-commit", f"{script}\nexit")
+    write_files(shop, {"tools/notes": "old\n", "gone": ""})
+    shell(shop, "git add .; git commit -qm hook; git config core.hooksPath tools")
+    if is_killed:
+        monkeypatch.setattr(commit_hooks, "restore_checkpoint", lambda _: asyncio.sleep(0))
+    async with task(shop, "echo bad > a; echo new | tee c > tools/notes; mv gone moved") as worktree:
+        worktree.state.is_open_to_user = True
+        with suppress(CommitRefused):
+            await run_hooks(worktree)
+        base, commit = await worktree.snapshot()
+        assert git(shop, "diff", "--name-only", "--no-renames", "--diff-filter=D", base, commit) == "gone"
+        expected = {"a": "bad", "b": "old", "c": "new", "tools/notes": "new"} | edits
+        assert {path: git(shop, "show", f"{commit}:{path}") for path in expected} == expected

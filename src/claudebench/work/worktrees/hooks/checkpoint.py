@@ -8,8 +8,10 @@ import shutil
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.files import erase
+from claudebench.work.worktrees.hooks.file_versions import update_unedited
 
 if TYPE_CHECKING:
+    from claudebench.work.model import Snapshot
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
 # Both are kept in the worktree's folder below the user's `.git/worktrees`.
@@ -18,17 +20,18 @@ SAVED_DOT_GIT = "before-hooks.git"
 
 
 class WorktreeCheckpoint(NamedTuple):
-    """A worktree before its hooks ran: its commit, its other paths, and the setup's unchanged output."""
+    """A worktree before its hooks ran: its snapshot, its other paths, and the setup's unchanged output."""
 
+    base: str
     commit: str
     untracked: list[str]
     setup_files: list[str]
 
 
-async def save_checkpoint(files: WorktreeDirectory, commit: str) -> None:
-    """Record the state of a worktree whose work is saved in `commit`, and replace `.git` with an empty directory."""
+async def save_checkpoint(files: WorktreeDirectory, snapshot: Snapshot) -> None:
+    """Record the state of a worktree whose work is saved in `snapshot`, and make `.git` an empty directory."""
     setup_files = await asyncio.to_thread(lambda: list(filter(files.is_from_setup, files.record.setup_files)))
-    checkpoint = WorktreeCheckpoint(commit, await _list_untracked(files), setup_files)
+    checkpoint = WorktreeCheckpoint(snapshot.base, snapshot.commit, await _list_untracked(files), setup_files)
     temporary = files.git_dir / f"{CHECKPOINT}.new"
     temporary.write_text(json.dumps(checkpoint))
     temporary.replace(files.git_dir / CHECKPOINT)
@@ -45,8 +48,12 @@ async def restore_checkpoint(files: WorktreeDirectory) -> None:
     if (files.git_dir / SAVED_DOT_GIT).exists():
         erase(files.path / ".git")
         shutil.move(files.git_dir / SAVED_DOT_GIT, files.path / ".git")
-    # The user's edits cannot be told from a hook's, so both stay, as after `git commit`.
-    if not files.record.state.is_open_to_user:
+    if files.record.state.is_open_to_user:
+        # The user's edits cannot be told from a hook's, so both stay, as after `git commit`.
+        # Only files that are back at the base are restored: a hook's stash is deleted with its git directory.
+        files.attach()
+        await update_unedited(files, checkpoint.base, checkpoint.commit)
+    else:
         await files.move_to(checkpoint.commit)
         for path in set(await _list_untracked(files)).difference(checkpoint.untracked):
             await asyncio.to_thread(erase, files.path / path)

@@ -12,6 +12,7 @@ from claudebench.work.sandbox.git_view import VISIBLE_REFS
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
+from claudebench.work.worktrees.hooks.file_versions import update_unedited
 from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused, StagedCommit
 from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
@@ -99,7 +100,7 @@ class CommitHooks:
         )
         staged = StagedCommit(repository, snapshot, self._project.target)
         is_retry = files.record.state.failures > 0
-        await save_checkpoint(files, snapshot.commit)
+        await save_checkpoint(files, snapshot)
         try:
             await staged.stage(hooks)
             for hook in hooks:
@@ -115,7 +116,7 @@ class CommitHooks:
         finally:
             await restore_checkpoint(files)
         if commit != snapshot.commit:
-            await files.move_to(commit, head=commit)
+            await _apply_fixes(files, snapshot.commit, commit)
         return AcceptedRevision(revision._replace(snapshot=Snapshot(snapshot.base, commit)), sorted(staged.fixed_paths))
 
     async def explain(self, error: CommitHookBroken, files: WorktreeDirectory) -> str:
@@ -148,6 +149,16 @@ class CommitHooks:
                 if scope != "command":  # the worker's own option, which switches hooks off
                     self._user_settings[key] = value
         return self._user_settings
+
+
+async def _apply_fixes(files: WorktreeDirectory, old: str, fixed: str) -> None:
+    """Move a worktree to the commit with the hooks' fixes. The user's later edits stay."""
+    if files.record.state.is_open_to_user:
+        await update_unedited(files, old, fixed)
+        files.save(head=fixed)
+        await files.set_head(fixed)
+    else:
+        await files.move_to(fixed, head=fixed)
 
 
 async def _check_messages(staged: StagedCommit, hook: CommitHook, revision: Revision, *, is_retry: bool) -> Revision:

@@ -63,8 +63,12 @@ class PrivateRepository:
     on_output: Callable[[bytes], None]
 
     async def check_out(self, tree: str) -> None:
-        """Write a tree to the files and the index. Hooks see its difference from `base` as staged."""
-        await self.files.git.run("read-tree", "--reset", "-u", tree)
+        """Write a tree to the files and the index. Hooks see its difference from `base` as staged.
+
+        Files that the user can edit are not written. They have the tree's content already, or later edits.
+        """
+        options = () if self.files.record.state.is_open_to_user else ("-u",)
+        await self.files.git.run("read-tree", "--reset", *options, tree)
 
     async def run(self, hook: CommitHook, message: str = "", branch: str = "") -> CommitHookRun:
         """Run a hook with a new git directory, because the previous hook may have committed or stashed.

@@ -10,13 +10,14 @@ import msgspec
 
 from claudebench.work.commit_message import keep_task_trailer
 from claudebench.work.files import DIGEST_BYTES_MAX
-from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, fit, list_names
+from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, CheckResult, fit, list_names
 from claudebench.work.worktrees.hooks.discovery import MANAGER_FILES, read_package_hooks
+from claudebench.work.worktrees.hooks.file_versions import replace_files
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Sequence
 
-    from claudebench.work.model import CheckResult, Snapshot
+    from claudebench.work.model import Snapshot
     from claudebench.work.worktrees.hooks.discovery import CommitHook
     from claudebench.work.worktrees.hooks.private_repository import PrivateRepository
 
@@ -58,6 +59,7 @@ class StagedCommit:
     def __init__(self, repository: PrivateRepository, snapshot: Snapshot, target: str) -> None:
         self._target = target
         self._repository = repository
+        self._files = repository.files
         self._git = repository.files.git
         self._snapshot = snapshot
         self._tree = snapshot.commit  # what the hooks see as staged
@@ -65,13 +67,19 @@ class StagedCommit:
         self.fixed_paths: set[str] = set()
 
     async def stage(self, hooks: Sequence[CommitHook]) -> None:
-        """Stage the change without its edits to the hooks' own files, so that it cannot switch a hook off."""
+        """Stage the change without its edits to the hooks' own files, so that it cannot switch a hook off.
+
+        The user's work is staged whole, as by `git commit`, because its files must not be replaced.
+        """
         base, commit = self._snapshot
         changed = await self._git.changed_paths(base, commit)
+        if self._files.record.state.is_open_to_user:
+            self._paths = set(changed)
+            return
         hook_files = {path for path in changed if await self._changes_hooks(path, hooks)}
         self._paths = set(changed) - hook_files
         if hook_files:
-            self._tree = await self._replace_files(commit, hook_files, source=base)
+            self._tree = await replace_files(self._files, commit, hook_files, source=base)
 
     async def run_pre_commit(self, hook: CommitHook, *, is_retry: bool) -> None:
         """Run a `pre-commit` hook, and stage what it fixes in the change's files.
@@ -124,7 +132,7 @@ class StagedCommit:
         commit = self._snapshot.commit
         if not self.fixed_paths:
             return commit
-        tree = await self._replace_files(commit, self.fixed_paths, source=self._tree)
+        tree = await replace_files(self._files, commit, self.fixed_paths, source=self._tree)
         return await self._git.commit(tree, "Apply the fixes of the pre-commit hook", commit)
 
     async def _changes_hooks(self, path: str, hooks: Sequence[CommitHook]) -> bool:
@@ -137,22 +145,9 @@ class StagedCommit:
         scripts = tuple(f"{script}/" for hook in hooks for script in hook.scripts)
         return f"{path}/".startswith(scripts) or bool(MANAGER_FILES.search(path))
 
-    async def _replace_files(self, tree: str, paths: Collection[str], *, source: str) -> str:
-        """Return a tree in which these paths are as in `source`. The worktree and its index do not change."""
-        fields = (await self._git.run("diff-tree", "-r", "-z", tree, source, "--")).split("\0")
-        entries = ""
-        for description, path in zip(fields[::2], fields[1::2], strict=False):
-            _old_mode, mode, _old_object, object_id, _status = description.split()
-            if path in paths:
-                entries += f"{mode} {object_id}\t{path}\0"
-        index = {"GIT_INDEX_FILE": str(self._repository.files.git_dir / "hooks-index")}
-        await self._git.run("read-tree", tree, env=index)
-        await self._git.run("update-index", "--replace", "-z", "--index-info", stdin=os.fsencode(entries), env=index)
-        return await self._git.run("write-tree", env=index)
-
     async def _take_fixes(self) -> set[str]:
         """Stage a hook's edits to the change's files. Return all tracked files that it has edited."""
-        files = self._repository.files
+        files = self._files
         base = self._snapshot.base
         listed = await self._git.run("diff-files", "-z", "--name-only", "--diff-filter=M", "--ignore-submodules")
         if not listed:
@@ -168,7 +163,7 @@ class StagedCommit:
         fixed = edited & self._paths
         self.fixed_paths |= fixed
         if fixed != edited:
-            edited_tree = await self._replace_files(self._tree, fixed, source=edited_tree)
+            edited_tree = await replace_files(self._files, self._tree, fixed, source=edited_tree)
         self._tree = edited_tree
         return edited
 
@@ -180,11 +175,13 @@ class StagedCommit:
         lines = _output_lines(result)
         shared = lines & _output_lines(baseline)
         if baseline.has_failed and shared and (shared == lines or is_retry):
-            branch = self._repository.files.branch
+            branch = self._files.branch
             raise CommitHookBroken(hook, baseline, f"fails on the branch {branch} even without a change")
         raise CommitRefused(result)
 
     async def _run_without_change(self, hook: CommitHook) -> CheckResult:
+        if self._files.record.state.is_open_to_user:  # the base would replace their files, and no agent run is at stake
+            return CheckResult("unchecked")
         await self._repository.check_out(self._snapshot.base)
         return (await self._repository.run(hook)).result
 
