@@ -24,6 +24,7 @@ from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, SettingsError, count_noun
+from claudebench.machine.forge_tokens import read_withheld
 from claudebench.work import git
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -148,7 +149,7 @@ class TerminalTakeover:
                 # With the worktree's PATH, the shell's start files and prompt would run the agent's programs.
                 environment = git.environment() | git.absolute_search_paths()
             output.print_note("Opening a shell there. Type `exit` when you are done.")
-            _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, environment)
+            _run_in_foreground([os.environ.get("SHELL") or "sh"], takeover.directory, environment | read_withheld())
         _print_files(self._save_work(takeover))
         return _choose(takeover)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import secrets
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
@@ -14,7 +13,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from claudebench.amounts import describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
-from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
 from claudebench.work.git import GitError
 from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
@@ -35,6 +33,7 @@ from claudebench.work.review.run_end import REPLY_WITHIN_S, RunEndReporter
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
+from claudebench.work.runner.task_tokens import withhold_tokens_for
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
 from claudebench.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.worker.open_tasks import read_open_tasks
@@ -487,16 +486,12 @@ async def _name_issue(client: AsyncClient, job: Job) -> str:
 
 async def _withhold_tokens_for(client: AsyncClient, job: Job, reporter: WorkerReporter) -> None:
     """Stop passing on forge tokens when a worker without `--issues` or `--pull-requests` gets a forge's task."""
-    names = sorted(TOKEN_VARIABLES.intersection(os.environ))
-    if not names:
-        return
     try:
-        link = await find_issue(client.call, job.id) or await PullRequestRecords(client.call).find(job.id)
+        sentence = await withhold_tokens_for(client.call, job.id)
     except ClaudeBenchError as error:
         raise TaskInterrupted(error.message) from None
-    if link:
-        withhold_tokens()
-        reporter.announce("withheld", f"{job.id} is for {link.repository}, so no program gets {list_names(names)} now")
+    if sentence:
+        reporter.announce("withheld", sentence)
 
 
 async def _was_taken_over(client: AsyncClient, job: Job) -> bool:

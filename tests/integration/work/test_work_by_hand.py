@@ -13,6 +13,7 @@ from tests.integration.command_line import run_command
 from tests.integration.repositories import git
 from tests.integration.work.backlog import HELD_CHECK
 from tests.support.pages import read_page
+from tests.support.sample_pull_requests import add_issue
 from tests.support.terminal import open_terminal
 
 from claudebench.client.async_client import AsyncClient
@@ -245,3 +246,22 @@ async def test_a_task_that_was_stopped_without_work_can_be_deleted(backlog: Back
         os.kill(worker.pid, signal.SIGTERM)
 
     assert (await backlog.client.call("task.delete", id="t-1"))["deleted"]
+
+
+async def test_only_the_users_shell_gets_a_forge_token(backlog: Backlog, shared: Server) -> None:
+    """In the takeover of an issue's task, the setup and the check do not inherit it."""
+    record = 'echo "{}=$GH_TOKEN" >> ~/seen'.format
+    await backlog.work("--setup", record("setup"), check=record("check"))
+    async with shared.client(workspace=backlog.address[-1], token=shared.operator_token) as user:
+        await add_issue(user, 1, "Add the tax")
+    command = (sys.executable, "-m", "claudebench", "task", "takeover", "t-1", "--shell", *backlog.address)
+    variables = {"PATH": os.environ["PATH"], "GH_TOKEN": "secret", **backlog.variables}
+    variables["PYTHONPATH"] = os.environ.get("PYTHONPATH", "")
+    async with open_terminal(command, variables, backlog.shop, columns=200, rows=40) as terminal:
+        await terminal.has_shown("Opening a shell")
+        terminal.type(f"{record('shell')}; touch tax; exit\r")
+        await terminal.has_shown("What next")
+        terminal.type("s\r")
+        assert await terminal.process.wait() == 0
+
+    assert set((backlog.home / "seen").read_text().split()) == {"setup=", "check=", "shell=secret"}

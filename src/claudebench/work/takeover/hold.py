@@ -25,6 +25,7 @@ from claudebench.work.model import LANDED, RoundPhase, is_taken_over
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
 from claudebench.work.runner.queues import SeriesQueues
+from claudebench.work.runner.task_tokens import withhold_tokens_for
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
 
 if TYPE_CHECKING:
@@ -147,6 +148,7 @@ async def take_over(
     """
     task = client.call("task.get", id=task_id)
     _require_local_worktree(task, worktrees)
+    await withhold_tokens_for(queue.call, task["id"])  # before the setup, which can run the agent's code
     change_id = change_id_of(task["id"], task["createdAt"])
     with (queue.refs.state_dir / f"takeover-{change_id}.lock").open("a") as session_lock:
         if not try_to_lock(session_lock):

@@ -1,0 +1,26 @@
+"""Keeps the user's forge tokens from the programs of a task that has an issue or a pull request."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
+from claudebench.work.issues.records import find_issue
+from claudebench.work.model import list_names
+from claudebench.work.pull_requests.records import PullRequestRecords
+
+if TYPE_CHECKING:
+    from claudebench.work.merge_queue.records import ServerCall
+
+
+async def withhold_tokens_for(call: ServerCall, task_id: str) -> str:
+    """Stop passing on forge tokens if a task is a forge's. Return a sentence about that, or '' if nothing changes."""
+    names = sorted(TOKEN_VARIABLES.intersection(os.environ))
+    if not names:
+        return ""
+    link = await find_issue(call, task_id) or await PullRequestRecords(call).find(task_id)
+    if not link:
+        return ""
+    withhold_tokens()
+    return f"{task_id} is for {link.repository}, so no program gets {list_names(names)} now"
