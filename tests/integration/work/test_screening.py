@@ -192,3 +192,15 @@ async def test_secrets_stay_here_until_the_user_allows_them(backlog: Backlog) ->
     assert "allowed in review: line 1 of tls.pem" in (await backlog.review()).out
     stored = msgspec.convert(await backlog.client.call("change.get", id="t-2", diff=True), ChangeRecord)
     assert "the commit still has that text" in read_item(None, stored).mask_note
+
+
+async def test_unfinished_work_with_a_secret_is_not_stored(backlog: Backlog) -> None:
+    """The diff of an agent that fails is stored only if screening would let it pass."""
+    (backlog.home / "token").write_text(make_token())
+    await backlog.add("cp ~/token token; echo unrecognised > other; exit 1", maxAttempts=1)
+    await backlog.add("echo harmless > other; exit 1", maxAttempts=1)
+
+    await backlog.work()
+
+    assert "unrecognised" not in str(await backlog.client.call("change.get", id="t-1", diff=True))
+    assert "harmless" in str(await backlog.client.call("change.get", id="t-2", diff=True))

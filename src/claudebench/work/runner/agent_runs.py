@@ -30,6 +30,7 @@ from claudebench.work.programs.runner import TaskInterrupted
 from claudebench.work.prompts import IN_PULL_REQUEST, describe_check, write_prompt
 from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.changed_files import reporting_changed_files
+from claudebench.work.runner.screening import describe_unfinished
 from claudebench.worker.job import AskUser, FailTask, Paused
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ async def run_agent(attempt: CodingAttempt, worktree: Worktree) -> None:
         await attempt.programs.require_success(attempt.job, program, ending)
     except (AskUser, FailTask):
         # Store the unfinished change, so that review can show it.
-        details = await attempt.describe_work(await worktree.snapshot(), summary, program.name)
+        details = await describe_unfinished(attempt, await worktree.snapshot(), summary, program.name)
         await attempt.update_change(ChangeState.WORKING, details=details)
         raise
 

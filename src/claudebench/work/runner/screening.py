@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from claudebench.work.change import ChangeRecord, ScreeningFinding
-    from claudebench.work.model import Feedback, Revision, RoundState
+    from claudebench.work.model import CodeChange, Feedback, Revision, RoundState, Snapshot
     from claudebench.work.runner.attempt import CodingAttempt
 
 INSTRUCTIONS = """\
@@ -34,13 +34,26 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
         findings = await attempt.queue.screener.screen(base, commit, messages, attempt.change.allowed)
     if findings:
         details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
-        # The diff is withheld. Next to a secret that can be masked, there is often one that nothing recognises.
-        details.diff = ""
-        details.is_diff_cut = True
+        _withhold_diff(details)
         await attempt.update_change(ChangeState.WORKING, findings=findings, details=details)
     elif attempt.change.findings:
         await attempt.update_change(ChangeState.WORKING, findings=[])
     return findings
+
+
+async def describe_unfinished(attempt: CodingAttempt, snapshot: Snapshot, summary: str, author: str) -> CodeChange:
+    """Return the details of work that was not submitted, without the diff if it has findings or has had them."""
+    change = attempt.change
+    details = await attempt.describe_work(snapshot, summary, author)
+    if change.findings or await attempt.queue.screener.screen(*snapshot, summary, change.allowed):
+        _withhold_diff(details)
+    return details
+
+
+def _withhold_diff(details: CodeChange) -> None:
+    # Next to a secret that can be masked, there is often one that nothing recognises.
+    details.diff = ""
+    details.is_diff_cut = True
 
 
 async def screen_ci_files(attempt: CodingAttempt, state: RoundState, revision: Revision) -> list[ScreeningFinding]:
