@@ -13,7 +13,7 @@ from claudebench.agent_choice import is_same_agent
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.review.executor import FAILURES
 from claudebench.work.review.items import NO_WORKER_REASONS
-from claudebench.work.run import WorkerPlan, run_one_task
+from claudebench.work.run import AGENT_TIMEOUT_H, WorkerPlan, run_one_task
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,7 +52,8 @@ class RejectionReviser:
         if not change or not change.awaits_revision:
             return
         why = await client.call("task.why", id=change.task_id)
-        if why["reason"] not in NO_WORKER_REASONS:
+        may_have_role = why["reason"] == "roles" and self.worktrees.project.sandbox  # other instances can lack it
+        if why["reason"] not in NO_WORKER_REASONS and not may_have_role:
             return
         # A custom command is not saved. Its agent's preset is no substitute, because it may permit more.
         last_run = self.queue.conversations.get(change_id)
@@ -62,5 +63,12 @@ class RejectionReviser:
         task = await client.call("task.get", id=change.task_id)
         chosen = task.get("agent", last_run.agent)
         program = self.find_agent(last_run.agent if is_same_agent(chosen, last_run.agent) else chosen)
-        plan = WorkerPlan(programs=[program], agent_names=[program.name], name="review", until_empty=True)
-        await run_one_task(client, self.worktrees, plan, change.task_id, self.reporter)
+        plan = WorkerPlan(
+            programs=[program],
+            agent_names=[program.name],
+            worktrees=self.worktrees,
+            name="review",
+            timeout_s=AGENT_TIMEOUT_H * 3600,
+            until_empty=True,
+        )
+        await run_one_task(client, plan, change.task_id, self.reporter)

@@ -57,6 +57,7 @@ if TYPE_CHECKING:
 
     TaskExecutor = Callable[[Job], Awaitable[dict[str, Any]]]
 
+AGENT_TIMEOUT_H = 2  # the default time limit of one run of an agent
 STOP_WITHIN_S = 30.0  # how long running tasks may continue after a stop signal
 CANCELLED = {
     "lost": ("cancelled", "the task was cancelled or has another worker"),
@@ -230,10 +231,10 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         return last_failure is None or last_failure == failure_before_run
 
 
-async def run_one_task(
-    client: AsyncClient, worktrees: Worktrees, plan: WorkerPlan, task_id: str, reporter: WorkerReporter
-) -> None:
+async def run_one_task(client: AsyncClient, plan: WorkerPlan, task_id: str, reporter: WorkerReporter) -> None:
     """Take one task through the merge queue, if it can be claimed. Cancelling this releases the task."""
+    worktrees = plan.worktrees
+    assert worktrees
     programs = _create_program_runner(client, plan, reporter)
     queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
     runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)

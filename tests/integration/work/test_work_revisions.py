@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
+from tests.support.sandbox import needs_sandbox
 
-from claudebench.work.model import LANDED
+from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.client.async_client import AsyncClient
+from claudebench.identity import SANDBOX_ROLE
+from claudebench.machine.project import Project
+from claudebench.testing import eventually
+from claudebench.work import revisions
+from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.model import LANDED, RoundState
+from claudebench.work.programs.program import Program
+from claudebench.work.worktrees.checkout import open_checkout
+from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
@@ -266,3 +279,36 @@ async def test_a_revision_can_change_only_the_message(backlog: Backlog, heading:
     assert (backlog.landed, backlog.files) == (["t-1", "t-2"], ["draft", "list", "newer"])
     assert git(backlog.shop, "log", "-1", "--format=%s", f"{LANDED}~") == subject
     assert ("question" in await backlog.get("t-1")) == (not heading)
+
+
+@needs_sandbox
+async def test_review_revises_a_task_that_requires_the_sandbox(
+    backlog: Backlog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The revision is claimed with the sandbox's role, and its agent has a time limit."""
+    await backlog.add("touch draft", requires=[SANDBOX_ROLE], maxAttempts=1)
+    await backlog.work("--sandbox")
+    await backlog.client.call("system.register", instanceId="unconfined", roles=[])
+    await backlog.reject("t-1")
+    monkeypatch.setenv("HOME", str(backlog.home))
+    monkeypatch.setattr(revisions, "AGENT_TIMEOUT_H", 0.1 / 3600)
+    worktrees = Worktrees(await open_checkout(backlog.shop), Project(target="main", sandbox=True), "review-")
+    change_id = (await backlog.change("t-1"))["id"]
+
+    async def has_failed() -> bool:
+        return bool((await backlog.get("t-1"))["status"] == "failed")
+
+    async with AsyncClient(backlog.address[1], workspace=backlog.address[-1]) as client:
+        queue = MergeQueue(worktrees, client, Mock())
+        queue.conversations.put(change_id, RoundState(agent="sleep", has_preset=True, conversation="first"))
+        program = Program(["sleep", "600"])
+        reviser = revisions.RejectionReviser(queue, worktrees, lambda _: program, WorkerDisplay(json=False))
+        reviser.rejected.put_nowait(change_id)
+        revising = asyncio.create_task(reviser.run())
+        try:
+            await eventually(has_failed)
+        finally:
+            revising.cancel()
+            await asyncio.wait([revising])
+
+    assert "time limit" in str((await backlog.get("t-1"))["error"])

@@ -23,7 +23,7 @@ from claudebench.machine.forge_tokens import withhold_tokens
 from claudebench.work.programs.program import Unguarded
 from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
 from claudebench.work.project.sandbox_choice import SANDBOX_OFF, choose_sandbox, describe_sandbox, is_sandbox_chosen
-from claudebench.work.run import WorkerPlan, run_worker
+from claudebench.work.run import AGENT_TIMEOUT_H, WorkerPlan, run_worker
 from claudebench.work.sandbox.server_check import require_closed_server
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
@@ -106,7 +106,13 @@ from_option = click.option(
     type=click.IntRange(1, 100),
     help=f"Number of pull requests that are open at once [default: {OPEN_PULL_REQUESTS_MAX}].",
 )
-@click.option("--timeout", metavar="TIME", default="2h", show_default=True, help="Time limit of one run of an agent.")
+@click.option(
+    "--timeout",
+    metavar="TIME",
+    default=f"{AGENT_TIMEOUT_H}h",
+    show_default=True,
+    help="Time limit of one run of an agent.",
+)
 @click.option(
     "--budget", metavar="AMOUNT", help="Stop when the agents have used this much, such as 10usd or 5M tokens."
 )
