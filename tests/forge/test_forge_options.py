@@ -12,7 +12,7 @@ import pytest
 from tests.forge.forge_workers import WORKSPACE, ForgeUser
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
-from tests.support.gitea import LABEL, STRANGER, WRITER
+from tests.support.gitea import LABEL, STRANGER, WRITER, HostedRepository
 from tests.support.terminal import open_terminal
 from tests.support.timeouts import timeouts_env
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.integration.command_line import CommandResult
-    from tests.support.gitea import HostedRepository
 
     from claudebench.testing import Server
 
@@ -183,3 +182,23 @@ async def test_a_mistake_stops_the_start(terminal: ForgeTerminal, hosted: Hosted
     terminal.token = ""
     assert "no token" in await refusal(*BOTH)
     assert not (tmp_path / "checked").exists()
+
+
+async def test_a_first_run_in_a_clone_of_a_fork(
+    terminal: ForgeTerminal, hosted: HostedRepository, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """The pull request and its branch go to the remote that the default branch tracks, whatever that is named."""
+    fork = HostedRepository(hosted.gitea, tmp_path_factory.mktemp("fork"), {"list": "start\n"})
+    for repository in (hosted, fork):
+        repository.call("POST", "/branches", {"new_branch_name": "master"})
+        repository.call("PATCH", "", {"default_branch": "master"})
+    git(terminal.clone, "remote", "rename", "origin", "upstream")
+    git(terminal.clone, "fetch", "upstream")
+    git(terminal.clone, "switch", "master")
+    git(terminal.clone, "branch", "--delete", "main")
+    git(terminal.clone, "remote", "add", "origin", f"{fork.url}.git")
+    await terminal.type("task", "create", "Accept durations")
+
+    await terminal.work("--pull-requests")
+
+    assert ([pull["base"]["ref"] for pull in hosted.pulls()], fork.pulls()) == (["master"], [])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
@@ -70,6 +70,10 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
         project = msgspec.structs.replace(project, remote=options.remote)
     try:
         remote = await find_remote(checkout.git, project)
+        branch = saved.target if saved else ""
+        if options.opens_pull_requests and not saved:
+            with suppress(SettingsError):  # it is raised again below, unless the forge has a more exact error
+                remote, branch = await _find_first_target(checkout.git, project, remote)
         async with open_forge(checkout.git, remote) as forge:
             repository_id = await forge.check_access()
             if options.label:
@@ -77,7 +81,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
             await _require_write_permissions(forge, options)
             target = None
             if options.opens_pull_requests:
-                target = await _prepare_target(checkout, remote, saved)
+                target = await _prepare_target(checkout, remote, branch, is_saved=bool(saved))
                 await forge.find_pull_request(target.branch, target.branch)  # pull requests need their own permission
     except (ForgeError, GitError, MergeQueuePaused) as error:
         raise SettingsError(str(error)) from None
@@ -111,11 +115,19 @@ def _raise_only_if_forbidden() -> Iterator[None]:
             raise
 
 
-async def _prepare_target(checkout: Checkout, remote: str, saved: Project | None) -> RemoteTarget:
-    """Fetch the saved target, or else the remote's default branch, and verify that git can push."""
+async def _find_first_target(git: Git, project: Project, likely_remote: str) -> tuple[str, str]:
+    """Return a first run's remote and target. The remote is the one that `find_remote` returns from now on."""
+    branch = await _read_default_branch(git, likely_remote)
+    if not await git.resolve(f"refs/heads/{branch}"):  # it will be created, and track that remote
+        return likely_remote, branch
+    return await find_remote(git, msgspec.structs.replace(project, target=branch)), branch
+
+
+async def _prepare_target(checkout: Checkout, remote: str, branch: str, *, is_saved: bool) -> RemoteTarget:
+    """Fetch a branch, or else the remote's default branch, and verify that git can push."""
     git = checkout.git
-    branch = saved.target if saved else await _read_default_branch(git, remote)
-    if saved and not await _list_remote_ref(git, remote, f"refs/heads/{branch}"):
+    branch = branch or await _read_default_branch(git, remote)
+    if is_saved and not await _list_remote_ref(git, remote, f"refs/heads/{branch}"):
         raise SettingsError(
             f"This clone's work is meant for {branch}, which {remote} lacks; "
             f"push that branch, or change `target` in {projects_file()}."
@@ -128,6 +140,9 @@ async def _prepare_target(checkout: Checkout, remote: str, saved: Project | None
         raise _cannot_push(remote, error.__context__) from None
     if not await refs.read_local_target():  # review reads the local branch
         await git.run("branch", "--", branch, refs.target_ref)
+        # `find_remote` reads this. Git itself does not always set it, for example in a single-branch clone.
+        await git.run("config", f"branch.{branch}.remote", remote)
+        await git.run("config", f"branch.{branch}.merge", f"refs/heads/{branch}")
     return RemoteTarget(branch, commit)
 
 
