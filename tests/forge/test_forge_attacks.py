@@ -16,6 +16,7 @@ from claudebench.errors import InvalidParams
 from claudebench.testing import eventually
 from claudebench.work.forge import transport
 from claudebench.work.forge.model import ForgeThread
+from claudebench.work.issues.questions import public_question_key
 from claudebench.work.issues.sync import IssueSync
 from claudebench.work.pull_requests.model import PullRequestState
 
@@ -181,8 +182,9 @@ async def test_a_renamed_repository_keeps_its_tasks(forge_user: ForgeUser, hoste
 
 
 async def test_a_missing_scope_needs_the_user(shop: BranchShop) -> None:
-    """GitHub's refusal of the user's credentials is a question, and costs no further agent run."""
+    """GitHub's refusal of the user's credentials is a local question, and costs no further agent run."""
     hook = shop.host / "hooks" / "pre-receive"
     write_program(hook, "echo refusing to allow an OAuth App to create or update workflow; exit 1")
     await shop.add("")
     assert (await shop.run("echo one > new"), len(shop.runs)) == (["asked"], 1)
+    assert not public_question_key(await shop.get("t-1"))

@@ -14,6 +14,7 @@ from claudebench.errors import Conflict, NotFound, Stale
 from claudebench.work.change import change_id_of
 from claudebench.work.forge.comments import find_own, own_key, write_comment
 from claudebench.work.issues.comments import comment_heading, comment_key, to_task_comment
+from claudebench.work.issues.model import PUSH_BLOCKED
 from claudebench.work.pull_requests.markdown import to_markdown
 
 if TYPE_CHECKING:
@@ -24,7 +25,9 @@ if TYPE_CHECKING:
 
 HEADINGS = {"question": "**ClaudeBench has a question.**", "no change": "**The agent has changed nothing.** It wrote:"}
 # Such questions name a secret's place, a CI file, or a command on the user's machine. Only the user can settle them.
-LOCAL_QUESTION = re.compile(r"claudebench (review allow|task takeover)|Nobody approved this call")
+LOCAL_QUESTION = re.compile(
+    rf"claudebench (review allow|task takeover)|Nobody approved this call|{re.escape(PUSH_BLOCKED)}"
+)
 INVITATION = "_The next comment by somebody with write access goes to the agent as the answer._"
 QUESTION_KEY = re.compile(r"question/(?P<task>t-[1-9][0-9]{0,13})/(?P<change>[0-9a-f]+)/[0-9]+")
 ANSWER_MARKER = re.compile(r"<!-- answer:(\S+) -->\s*\Z")

@@ -13,6 +13,7 @@ import msgspec
 from claudebench.retry import doubled_s
 from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
+from claudebench.work.issues.model import PUSH_BLOCKED
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
 from claudebench.work.model import LANDED, CodeChange, TaskStage, is_taken_over, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
@@ -76,7 +77,7 @@ class MergeQueueRunner:
         except SeriesEnded as error:
             raise TaskInterrupted(error.reason, SERIES_END_S if self.queues.mode else UNPOLLED_END_S) from None
         except SeriesBlocked as error:
-            raise AskUser(error.reason) from None
+            raise AskUser(f"{PUSH_BLOCKED} {error.reason}") from None
         except (MergeQueuePaused, SetupFailed) as error:
             self.pause(error)
             raise Paused("the queue is paused") from None
