@@ -137,3 +137,17 @@ async def test_another_clone_replays_evicted_changes(backlog: Backlog) -> None:
     assert backlog.landed == ["t-1", "t-2"]
     assert backlog.runs == ["t-1", "t-2", "t-1"]  # only to read the answer; t-2 needs no agent
     assert git(host, "branch", "--format=%(refname:short)").split() == [LANDED, "main"]
+
+
+async def test_a_missing_workflow_scope_stops_only_its_task(backlog: Backlog) -> None:
+    """That task asks the user without another agent run, and the others land."""
+    hook = backlog.add_remote() / "hooks" / "pre-receive"
+    hook.write_text(REFUSE_CORE_DUMPS.replace("core is too large", "refusing to allow an OAuth App to update workflow"))
+    hook.chmod(0o755)
+    await backlog.add("touch core")
+    await backlog.add("")
+
+    await backlog.work("--agents", "2")
+
+    assert "refusing to allow" in (await backlog.get("t-1"))["question"]["text"]
+    assert (backlog.landed, sorted(backlog.runs)) == (["t-2"], ["t-1", "t-2"])

@@ -22,7 +22,7 @@ from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revis
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
 from claudebench.work.merge_queue.records import RevisionClaim
-from claudebench.work.merge_queue.refs import PushRefused
+from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.merging.three_way import find_markers
@@ -164,6 +164,7 @@ class BatchLander:
 
         Raises:
             MergeQueuePaused: nothing can land, and this revision is not the cause.
+            SeriesBlocked: this revision cannot be pushed without the user.
         """
         replayer = self.queue.replayer
         base, work = submission.snapshot
@@ -305,10 +306,15 @@ class BatchLander:
             for entry in self._batch:
                 if entry.commit.change_id in error.change_ids:
                     entry.answer(LandingVerdict("withdrawn"))
-        except PushRefused as error:
-            if culprit := await self._narrow_down(view):
-                # If the remote also declines an empty commit, this raises, and the merge queue pauses.
-                await queue.refs.try_push(await queue.replayer.write_empty(view.tips.published or view.tips.target))
+        except (PushRefused, PushNeedsScope) as error:
+            culprit = await self._narrow_down(view)
+            if not culprit:
+                return
+            # If the remote also declines an empty commit, this raises, and the merge queue pauses.
+            await queue.refs.try_push(await queue.replayer.write_empty(view.tips.published or view.tips.target))
+            if isinstance(error, PushNeedsScope):
+                culprit.answer(SeriesBlocked(f"{error.reason} Then answer to try again."))
+            else:
                 refusal = CheckResult("failed", f"git push {queue.project.remote}", output=error.output)
                 self._send_back(culprit, LandingVerdict("push refused", refusal))
 

@@ -33,10 +33,11 @@ PROBE = "claudebench/probe"  # a temporary branch
 PUSH = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 BRANCH_RULE = re.compile(
     r"protected branch|non-fast-forward|force.push|cannot lock|failed to update"
-    r"|refusing to allow|creations being restricted|through a pull request|verified signatures|private email",  # GitHub
+    r"|creations being restricted|through a pull request|verified signatures|private email",  # GitHub
     re.IGNORECASE,
 )
 """Matches a remote's reasons for declining a push that concern the branch or the user, and not the commits."""
+MISSING_SCOPE = "refusing to allow"  # GitHub, if a commit edits a workflow and the token lacks that scope
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-gc", "--no-recurse-submodules")
 LFS_PATHS_MAX = 200  # of one download
 LFS_REFUSAL = re.compile(r"\((missing|corrupt)\)|missing object|unable to find source|\[(413|422)\]", re.IGNORECASE)
@@ -68,8 +69,12 @@ class PushRefused(MergeQueuePaused):
         self.output = output
 
 
+class PushNeedsScope(MergeQueuePaused):
+    """Raised when the user's credentials may not push a commit's files. No agent can change that."""
+
+
 class SeriesBlocked(MergeQueuePaused):
-    """Raised when one pull request's branch needs the user. The other series continue."""
+    """Raised when one pull request's branch, or one change, needs the user. The other tasks continue."""
 
 
 class SeriesEnded(MergeQueuePaused):
@@ -347,6 +352,11 @@ class LandingRefs:
             output = str(error) or "no reply"
             if outage := OUTAGE.search(output):
                 raise MergeQueuePaused(f"The remote {self._remote} cannot be reached ({outage[0].lower()}).") from None
+            if isinstance(error, GitError) and MISSING_SCOPE in error.output:
+                raise PushNeedsScope(
+                    f"The remote {self._remote} refuses a change to a workflow ({output}). "
+                    "Give git's credentials the `workflow` scope."
+                ) from None
             reason = (
                 f"The remote {self._remote} is not usable ({output}). Make sure that git can fetch "
                 f"{self._target_branch} and force-push the branches below claudebench/ there without a prompt."
