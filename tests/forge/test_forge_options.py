@@ -36,13 +36,15 @@ class ForgeTerminal:
     server: Server
     token: str
 
-    async def type(self, *words: str, program: tuple[str, ...] = (), answer: bytes = b"") -> CommandResult:
+    async def type(
+        self, *words: str, program: tuple[str, ...] = (), answer: bytes = b"", folder: str = ""
+    ) -> CommandResult:
         """Run a command."""
         home = str(self.clone.parent)
         variables = {"HOME": home, "XDG_CONFIG_HOME": home, "GITEA_TOKEN": self.token}
         variables |= timeouts_env(forge_poll_s=3600)
         address = ("--url", self.server.url, "--workspace", "shop")
-        result = await run_command(self.clone, *words, *address, *program, given=answer, environment=variables)
+        result = await run_command(self.clone / folder, *words, *address, *program, given=answer, environment=variables)
         assert "Traceback" not in result.err
         return result
 
@@ -202,3 +204,22 @@ async def test_a_first_run_in_a_clone_of_a_fork(
     await terminal.work("--pull-requests")
 
     assert ([pull["base"]["ref"] for pull in hosted.pulls()], fork.pulls()) == (["master"], [])
+
+
+async def test_an_open_pull_request_keeps_the_projects_folder(
+    terminal: ForgeTerminal, hosted: HostedRepository
+) -> None:
+    """A worker for another folder would recheck it with the wrong check, so it starts only after the merge."""
+    hosted.commit("main", {"backend/Makefile": "test:\n", "frontend/Makefile": "test:\n"})
+    git(terminal.clone, "pull")
+    hosted.open_issue("Accept durations")
+    words = ("work", "--until-empty", "--check", "true", *BOTH)
+    await terminal.type(*words, program=AGENT, folder="backend")
+
+    refused = await terminal.type(*words, program=AGENT, folder="frontend")
+
+    assert "unmerged work for backend/ (t-1)" in refused.err
+    hosted.set_status(hosted.head(2), "success")
+    hosted.merge(2)
+    await terminal.type(*words, program=AGENT, folder="backend")
+    assert (await terminal.type(*words, program=AGENT, folder="frontend")).code == 0

@@ -27,6 +27,9 @@ from claudebench.work.project.detection import find_project_directory
 from claudebench.work.project.folder_lock import hold_project_folder
 from claudebench.work.project.sandbox_diagnosis import SandboxDiagnosis
 from claudebench.work.project.search import CommandSearch, confirm_commands
+from claudebench.work.pull_requests.branch_refs import TURNS_FOLDER
+from claudebench.work.pull_requests.model import PULL_SERIES_PREFIX
+from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -257,13 +260,21 @@ class ProjectChooser:
         old = _name_folder(saved.directory)
         new = _name_folder(self._project.directory)
         view = await self._queue.read(strict=False)
-        if names := [change.name for change in view.changes.values()]:
+        landed = [change.name for change in view.changes.values()]
+        if names := landed + await self._list_pull_request_tasks():
             raise SettingsError(
                 f"this clone has unmerged work for {old} ({list_names(names)}), which needs that folder's check. "
                 f"Start there, use another clone for {new}, or first merge or drop the work: claudebench review"
             )
         options = ProjectCommands.of(saved).options
         self._dialogue.show(f"The saved commands are for {old} ({options}). Commands that pass in {new} replace them.")
+
+    async def _list_pull_request_tasks(self) -> list[str]:
+        """Return the tasks of the active pull requests on which this clone has worked."""
+        folders = sorted((self._queue.refs.state_dir / TURNS_FOLDER).glob("t-*"))
+        series = [PULL_SERIES_PREFIX + folder.name for folder in folders]
+        records = await PullRequestRecords(self._client.call).find_many(series)
+        return [record.task_id for record in records if record.is_active]
 
     async def _read_target(self) -> str:
         if self._options.target:
