@@ -86,10 +86,10 @@ class SandboxDiagnosis:
             self._dialogue.show(f"It has passed on {name} without the sandbox, so that run is repeated.")
         elif not self._dialogue.is_interactive or not self._dialogue.confirm(question):
             return None
-        if only_setup:
-            project = replace(project, check="true")  # without a check, the setup would not run
+        if only_setup and project.check:
+            project = replace(project, check="true")
         with self._dialogue.progress("comparing outside the sandbox"):
-            return await Worktrees(self._checkout, project).run_check(target)
+            return await Worktrees(self._checkout, project).run_trial(target)
 
     async def _is_mere_repeat(self, project: Project, target: str) -> bool:
         """Return whether a run would execute only what has passed on this machine with the same settings."""

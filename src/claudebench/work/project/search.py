@@ -99,12 +99,9 @@ class CommandSearch:
 
     async def try_commands(self, commands: ProjectCommands) -> CommandTrial:
         """Run the commands once, and show the result. Raises `SettingsError` if they fail only in the sandbox."""
-        check = commands.check
-        if commands.setup and not check:
-            check = "true"  # without a check, the setup would not run
         project = msgspec.structs.replace(self._project, setup=commands.setup, check=commands.check)
         with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}"):
-            result = await self._run_with_log(msgspec.structs.replace(project, check=check))
+            result = await self._run_with_log(project)
         await self._screener.load_values()
         result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
         trial = CommandTrial(commands, result)
@@ -128,7 +125,7 @@ class CommandSearch:
                 if log.tell() < LOG_BYTES_MAX:
                     log.write(output)
 
-            return await Worktrees(self._checkout, project).run_check(self._commit, write)
+            return await Worktrees(self._checkout, project).run_trial(self._commit, write)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
         directory = self._project.directory

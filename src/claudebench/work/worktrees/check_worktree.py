@@ -66,6 +66,21 @@ async def check_commit(files: WorktreeDirectory, commit: str, on_output: Callabl
     return result
 
 
+async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None]) -> CheckResult:
+    """Run only the setup, on a fresh checkout. It may change tracked files, because no check depends on them."""
+    await files.delete()
+    await files.move_to(commit, base=commit)
+    try:
+        await files.set_up("", await files.checkout.included_files(), task_files=[], on_output=on_output)
+    except SetupFailed as error:
+        return _describe_failure(error)
+    return CheckResult("unchecked")
+
+
+def _describe_failure(error: SetupFailed) -> CheckResult:
+    return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+
+
 async def _set_up(
     files: WorktreeDirectory,
     tracked: TrackedFiles,
@@ -77,7 +92,7 @@ async def _set_up(
     try:
         await files.set_up("", included, task_files=[], on_output=on_output)
     except SetupFailed as error:
-        return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+        return _describe_failure(error)
     if files.project.setup:
         if changed := [file.path for file in await tracked.compare() if file.is_modified]:
             return await tracked.fail(CheckResult("failed", files.project.setup), changed, SETUP_CHANGED_FILES)

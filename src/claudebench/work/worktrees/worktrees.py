@@ -31,7 +31,7 @@ from claudebench.work.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
 from claudebench.work.worktrees.check_output import read_check_output
-from claudebench.work.worktrees.check_worktree import check_commit
+from claudebench.work.worktrees.check_worktree import check_commit, try_setup
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
     RECORDS,
@@ -587,6 +587,13 @@ class Worktrees:
             return CheckResult("unchecked")
         async with self.lock_check_worktree() as files:
             return await check_commit(files, commit, on_output)
+
+    async def run_trial(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
+        """Do the same as `run_check`, but also run a setup that comes without a check."""
+        if self.project.check or not self.project.setup:
+            return await self.run_check(commit, on_output)
+        async with self.lock_check_worktree() as files:
+            return await try_setup(files, commit, on_output)
 
     @asynccontextmanager
     async def lock_check_worktree(self) -> AsyncIterator[WorktreeDirectory]:

@@ -198,3 +198,14 @@ async def test_a_clone_has_one_project_at_a_time(user: ScriptedUser, backlog: Ba
     with pytest.raises(SettingsError, match="only a guess"):
         await user.start(folder="frontend")
     assert (await user.start(folder="backend")).project.check == "true"
+
+
+async def test_a_setup_without_a_check_may_rewrite_tracked_files(user: ScriptedUser, backlog: Backlog) -> None:
+    """Its trial refuses only what a task's worktree would refuse, and the setup's edits do not land."""
+    with pytest.raises(SettingsError, match="the setup failed"):
+        await user.start(setup="false", check="")
+    await backlog.add("touch new")
+
+    await user.work(setup="echo rewritten > list", check="")
+
+    assert (backlog.files, backlog.read("list")) == (["list", "new"], "start")
