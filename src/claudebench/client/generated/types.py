@@ -1543,6 +1543,8 @@ class PullRequestRecord(ApiType, kw_only=True):
     """The branch into which it is merged"""
     branch: str
     state: str
+    member: str = ""
+    """The user whose worker has begun it; empty for the owner"""
     version: int = 0
     """The fencing token of `pull_request.record`"""
     reason: str = ""

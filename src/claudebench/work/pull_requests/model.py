@@ -46,6 +46,7 @@ class PullRequestRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defau
     target: Annotated[str, Meta(description="The branch into which it is merged")]
     branch: str
     state: PullRequestState
+    member: Annotated[str, Meta(description="The user whose worker has begun it; empty for the owner")] = ""
     version: Annotated[int, Meta(description="The fencing token of `pull_request.record`")] = 0
     reason: Annotated[str, Meta(description="Why it is not opened yet, or what else it waits for")] = ""
     number: int = 0

@@ -71,7 +71,7 @@ def _safe_url(url: str) -> str:
 
 
 def forge_lock_name(purpose: str, *subjects: str) -> str:
-    """Return a valid lock name for subjects such as a repository and a user. Further subjects extend the name."""
+    """Return a valid lock name for subjects such as a repository and a user."""
     digests = [hashlib.sha256(subject.encode(errors="replace")).hexdigest()[:10] for subject in subjects]
     return "-".join(["forge", purpose, *digests])
 
@@ -81,9 +81,14 @@ async def describe_unattended(call: ServerCall, records: Sequence[PullRequestRec
     active = {record.series: record for record in records if record.is_active and (record.number or record.is_ready)}
     if not active:
         return ""
-    held = [lock["name"] for lock in (await call("lock.list"))["locks"]]
-    prefixes = [forge_lock_name("pulls", record.repository) for record in active.values()]
-    count = sum(not any(name.startswith(prefix) for name in held) for prefix in prefixes)
+    held = {lock["name"] for lock in (await call("lock.list"))["locks"]}
+    own_member = (await call("member.get_own"))["member"]
+    count = 0
+    for record in active.values():
+        # A worker follows the pull requests of its user's tasks, and those that its user has begun.
+        locks = {forge_lock_name("pulls", record.repository, member) for member in (own_member, record.member)}
+        if held.isdisjoint(locks):
+            count += 1
     if not count:
         return ""
     subject = f"{count_noun(count, 'pull request')} {'is' if count == 1 else 'are'}"

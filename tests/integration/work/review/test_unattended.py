@@ -1,0 +1,30 @@
+"""The warning that no worker looks after a pull request."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tests.support.pages import read_page
+from tests.support.sample_pull_requests import SHOP, add_pull_request
+
+from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.work.review.forge_links import describe_unattended, forge_lock_name
+
+if TYPE_CHECKING:
+    from tests.integration.work.backlog import Backlog
+
+    from claudebench.testing import Server
+
+
+async def test_a_colleagues_worker_does_not_count(backlog: Backlog, shared: Server) -> None:
+    """Only a worker that follows the user's own pull requests ends the warning."""
+    await backlog.add("")
+    async with shared.client(workspace=backlog.address[-1], token=shared.operator_token) as user:
+        await add_pull_request(user, 1, "none")
+        records = await PullRequestRecords(user.call).list_active()
+
+        await user.call("lock.acquire", name=forge_lock_name("pulls", SHOP.key, "sam"), instanceId="sams")
+        assert "not looked after" in await describe_unattended(user.call, records)
+        assert "not looked after" in await read_page(user, "/review")
+        await user.call("lock.acquire", name=forge_lock_name("pulls", SHOP.key, ""), instanceId="own")
+        assert not await describe_unattended(user.call, records)
