@@ -204,3 +204,18 @@ async def test_unfinished_work_with_a_secret_is_not_stored(backlog: Backlog) -> 
 
     assert "unrecognised" not in str(await backlog.client.call("change.get", id="t-1", diff=True))
     assert "harmless" in str(await backlog.client.call("change.get", id="t-2", diff=True))
+
+
+async def test_allowing_findings_does_not_decide_about_a_dropped_dependency(backlog: Backlog) -> None:
+    """The task keeps that part of its question."""
+    (backlog.home / "token").write_text(make_token())
+    await backlog.add("")
+    await backlog.add("cp ~/token token", dependsOn=["t-1"])
+    await backlog.work()
+    await backlog.decide("change.drop", "t-1")
+
+    assert (await backlog.review("allow", "t-2", "--yes")).code == 0
+
+    question = (await backlog.get("t-2"))["question"]["text"]
+    assert "whose change was dropped" in question
+    assert "review allow" not in question

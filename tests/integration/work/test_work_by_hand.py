@@ -265,3 +265,13 @@ async def test_only_the_users_shell_gets_a_forge_token(backlog: Backlog, shared:
         assert await terminal.process.wait() == 0
 
     assert set((backlog.home / "seen").read_text().split()) == {"setup=", "check=", "shell=secret"}
+
+
+async def test_a_takeover_resets_the_repairs(backlog: Backlog) -> None:
+    """The user has stepped in, so an agent that continues gets all its repairs again."""
+    await start_elsewhere(backlog)
+    await backlog.client.call("change.update", taskId="t-1", epoch=1, series="shared/main", state="working", repairs=5)
+
+    await backlog.decide("change.take_over", "t-1")
+
+    assert not (await backlog.change("t-1")).get("repairs")

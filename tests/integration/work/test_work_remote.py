@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git
 
 from claudebench.work.model import LANDED
@@ -151,3 +152,18 @@ async def test_a_missing_workflow_scope_stops_only_its_task(backlog: Backlog) ->
 
     assert "refusing to allow" in (await backlog.get("t-1"))["question"]["text"]
     assert (backlog.landed, sorted(backlog.runs)) == (["t-2"], ["t-1", "t-2"])
+
+
+async def test_a_comment_after_a_failed_push_is_not_too_late(backlog: Backlog) -> None:
+    """Its reply promises an agent, because the change has not landed."""
+    hook = backlog.add_remote() / "hooks" / "pre-receive"
+    hook.write_text(REFUSE_CORE_DUMPS.replace("core is too large", "protected branch"))
+    hook.chmod(0o755)
+    await backlog.add("touch core")
+    await backlog.work()
+
+    words = ("task", "comment", "t-1", "Add tests", *backlog.address)
+    reply = await run_command(backlog.shop, *words, environment=backlog.variables)
+
+    assert reply.code == 0
+    assert "has landed" not in reply.out + reply.err

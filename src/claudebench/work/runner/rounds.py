@@ -10,7 +10,7 @@ The worktree's `RoundState` is saved after each step, so that a crash loses no f
 
 from __future__ import annotations
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
 from claudebench.work.change import ChangeState
@@ -22,6 +22,7 @@ from claudebench.work.commit_message import (
     without_task_trailer,
     write_message,
 )
+from claudebench.work.git import GitError
 from claudebench.work.issues.closing import find_closing_line, list_closable
 from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
@@ -359,6 +360,11 @@ class TaskRounds:
                 return await attempt.lander.submit(submission)
         except InstructionWaiting:
             return LandingVerdict("withdrawn")
+        except (MergeQueuePaused, GitError):
+            # The server stops taking instructions just before the push. Only this worker knows that it has failed.
+            with suppress(TaskInterrupted):
+                await attempt.track_instructions("check", number=self._state.instructions_read)
+            raise
 
     async def _show_queue_stage(self, stage: TaskStage) -> None:
         if await self._has_unread_instruction():

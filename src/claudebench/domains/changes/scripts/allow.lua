@@ -1,4 +1,4 @@
--- allow: records that the user accepts a change's findings, and ends its task's question.
+-- allow: records that the user accepts a change's findings, and ends its task's question about them.
 --
 -- uses  presence sweep task changes change_records change_tasks decisions refuse event
 -- ARGV  given_ms actor meta id fingerprints
@@ -23,5 +23,8 @@ while #c.allowed > ALLOWED_MAX do table.remove(c.allowed, 1) end
 c.findings = nil
 c.updated_ms = now_ms
 save_change(c)
-if not is_taken_over(t) then resume_asking_task(t) end
+if not is_taken_over(t) then
+  local undecided = open_drop_questions(t)
+  if undecided == '' then resume_asking_task(t) else suspend(t, 'question', 'claudebench', undecided) end
+end
 return {emit_change(c, 'allowed', c.revision), cmsgpack.pack(c)}

@@ -41,6 +41,11 @@ if refusal then return refusal end
 if c and is_change_done(c) then reject_landed(c) end
 if is_taken_over(t) then return {last_position(), t.n, unpack(stored(n))} end
 
+if c and c.repairs > 0 then -- the limit is for repairs without the user
+  c.repairs = 0
+  store_change(c)
+end
+
 if not finished(t) and not is_free(t) then
   -- A worker's agent gets no message: it would read that only in the conversation that the user resumes.
   send_message(t.owner, '', nil, '"The user has taken over your task t-' .. t.n .. '. Stop working on it."')

@@ -53,6 +53,17 @@ local function ask_about_drop(t, dropped)
   suspend(t, is_taken_over(t) and 'taken over' or 'question', 'claudebench', text)
 end
 
+-- Returns the paragraphs that `ask_about_drop` has put into a task's open question, or ''.
+local function open_drop_questions(t)
+  local question = cjson.decode(redis.call('HGET', k_task(t.n), 'result'))
+  if question.by ~= 'claudebench' then return '' end
+  local paragraphs = {}
+  for paragraph in string.gmatch(question.text, 'This task builds on t%-%d+, [^\n]*') do
+    paragraphs[#paragraphs + 1] = paragraph
+  end
+  return table.concat(paragraphs, '\n\n')
+end
+
 -- Makes the uncompleted parts of `parent`, and their parts, wait for task t.
 local function hold_back_parts(t, parent)
   for _, number in ipairs(dependencies_of(parent)) do
