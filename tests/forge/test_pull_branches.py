@@ -327,3 +327,26 @@ async def test_lfs_objects_reach_another_machine(shop: BranchShop) -> None:
     await shop.start_worker()
     await shop.runner.queues.verify()
     assert "claudebench" not in git(shop.shop, "for-each-ref")
+
+
+async def test_a_reviewers_commit_that_the_agent_merges_is_not_its_work(shop: BranchShop) -> None:
+    """The reviewer's CI file is on the branch already, so nobody is asked to allow it."""
+    branch = await shop.open("echo one > new")
+    shop.check_out(branch)
+    commit_files(shop.web, {WORKFLOW: "on: push\n"})
+    push = f"git -C ~/web push -q origin HEAD:refs/heads/{branch}"
+
+    assert await shop.revise(f"{push}; git pull -q --no-rebase origin {branch}; echo two > new") == ["completed"]
+    assert (shop.show(branch, "new"), shop.show(branch, WORKFLOW)) == ("two", "on: push")
+
+
+async def test_old_trial_merges_are_forgotten(shop: BranchShop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A queue that lives while its target moves keeps only the latest ones."""
+    monkeypatch.setattr("claudebench.work.pull_requests.branch_queue.TRIALS_MAX", 1)
+    await shop.open("echo one > new")
+    queue = await shop.runner.queues.branches.open_queue(await shop.record())
+    old_tip = await queue.tip()
+    shop.commit("main", {"other": ""})
+
+    assert queue.has_unchecked_work(await queue.tip())
+    assert not queue.has_unchecked_work(old_tip)

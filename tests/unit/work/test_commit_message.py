@@ -6,7 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from claudebench.work.commit_message import CommitStyle, default_message, find_message, mark_follow_up, write_message
+from claudebench.work.commit_message import (
+    CommitStyle,
+    default_message,
+    find_message,
+    mark_follow_up,
+    without_task_trailer,
+    write_message,
+)
 from claudebench.work.merge_queue.history import QUOTED_REVISION
 from claudebench.work.programs.last_message import needs_user
 
@@ -121,3 +128,8 @@ def test_a_body_has_no_chat(written: str, body: str | None) -> None:
     expected = f"Fix it\n\n{body or written}"
     assert find_message(f"Fix it\n\n{written}", CommitStyle()) == expected
     assert default_message("Fix it", written) == expected
+
+
+def test_the_first_releases_trailers_are_removed() -> None:
+    """A restored change does not carry the result of an old check."""
+    assert without_task_trailer("Add it\n\nTask: t-1\nTask-Check: passed make\nTask-Rejected: t-1") == "Add it"

@@ -123,6 +123,11 @@ class LandingRefs:
         target_digest = hashlib.sha256(os.fsencode(project.target)).hexdigest()[:12]
         self.series = f"shared/{target_digest}" if project.remote else self.local_series
 
+    @property
+    def branch_refs(self) -> tuple[str, str]:
+        """The refs from which the series' branch and the target are read."""
+        return self._landed_ref, self.target_ref
+
     async def read(self, *, strict: bool = True) -> Tips:
         """Fetch both branches and return their tips. Without `strict`, a failed fetch is ignored.
 

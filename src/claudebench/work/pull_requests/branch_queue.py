@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.records import ServerCall
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
 
+TRIALS_MAX = 100  # the latest ones, on which the worktrees of running tasks can be based
+
 
 @dataclass(slots=True, kw_only=True)
 class PullBranchView(SeriesView):
@@ -86,7 +88,7 @@ class PullRequestQueue(MergeQueue):
         self.history = BranchHistory(self.git, self.replayer, self.refs.branch, self.project.target)
         self._pull_requests = PullRequestRecords(call)
         self._is_open = is_open
-        self._trials: dict[tuple[str, str], TrialMerge] = {}  # by head and target
+        self._trials: dict[tuple[str, str], TrialMerge] = {}  # by head and target, in order of use
 
     def _create_refs(self, reporter: QueueReporter) -> PullBranchRefs:
         return PullBranchRefs(self.git, self.checkout.common_dir, self.project, reporter.announce, self._series)
@@ -99,12 +101,13 @@ class PullRequestQueue(MergeQueue):
             series, records = await self.records.list_open(self._series)
             tips = await self.refs.read(strict=strict)
             key = (tips.published, target or tips.target)
-            if key not in self._trials:
-                self._trials[key] = await self.history.try_merge(*key, series.bases)
+            trial = self._trials.pop(key, None) or await self.history.try_merge(*key, series.bases)
+            self._trials[key] = trial
+            if len(self._trials) > TRIALS_MAX:
+                del self._trials[next(iter(self._trials))]
         if not self.screener.is_loaded:
             await self.screener.load_values()
         self.checks.published_digest = series.passed
-        trial = self._trials[key]
         tips = tips._replace(landed=trial.commit, target=trial.commit)
         return PullBranchView(tips=tips, series=series, records=records, pull_request=pull_request, trial=trial)
 

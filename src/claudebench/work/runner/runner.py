@@ -199,7 +199,11 @@ class MergeQueueRunner:
         worktree = None
         try:
             async with self._worktrees.check_out(
-                job.task, tip, setup_output.add, is_base_unchecked=is_unchecked
+                job.task,
+                tip,
+                setup_output.add,
+                is_base_unchecked=is_unchecked,
+                series_refs=attempt.queue.refs.branch_refs,
             ) as worktree:
                 await attempt.save_metadata(worktree=worktree.describe_for_guard(job.epoch))
                 inherit_conversation(self.queue, worktree, earlier)

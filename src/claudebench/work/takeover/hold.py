@@ -159,7 +159,9 @@ async def take_over(
         tip = await _read_tip(queue)
         show_step("waiting for the agent to stop" if task["status"] == "in_progress" else "preparing the worktree")
         is_unchecked = queue.has_unchecked_work(tip)
-        async with worktrees.check_out(task, tip, is_for_user=True, is_base_unchecked=is_unchecked) as worktree:
+        async with worktrees.check_out(
+            task, tip, is_for_user=True, is_base_unchecked=is_unchecked, series_refs=queue.refs.branch_refs
+        ) as worktree:
             takeover = TaskTakeover(client, queue, task, worktree)
             await takeover.prepare()
             yield takeover

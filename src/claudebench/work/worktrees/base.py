@@ -13,6 +13,8 @@ from claudebench.work.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from claudebench.machine.project import Project
     from claudebench.work.git import Git
 
@@ -21,10 +23,14 @@ UPSTREAMS_MAX = 8
 OWN_COMMITS_MAX = 20
 
 
-async def find_upstreams(git: Git, project: Project, base: str, work: str) -> list[str]:
-    """Return the newest ancestors of `work` that were ever part of `base`, the landing branch or the target."""
+async def find_upstreams(git: Git, project: Project, base: str, work: str, series_refs: Sequence[str]) -> list[str]:
+    """Return the newest ancestors of `work` that were ever part of `base`, the landing branch or the target.
+
+    `series_refs` count too. They name a pull request's branch and target, which can be on another remote.
+    """
     folders = ("refs/heads", f"refs/remotes/{project.remote or 'origin'}")
     refs = [f"{folder}/{branch}" for folder in folders for branch in (LANDED, project.target)]
+    refs += [ref for ref in series_refs if ref not in refs]
     tips = await git.run("rev-list", "--ignore-missing", "--no-walk", *refs, "--")
     former_tips = await git.run("rev-list", "--ignore-missing", "--walk-reflogs", f"-{FORMER_TIPS_MAX}", *refs, "--")
     known = dict.fromkeys([base, *tips.split(), *former_tips.split()])

@@ -99,6 +99,7 @@ class Worktree:
         self.head_when_opened = files.record.head  # later commits were made without a worker
         self.state = files.record.state
         self.is_base_unchecked = False  # the base has the task's unchecked work, which may break the setup
+        self.series_refs: Sequence[str] = ()  # the branch on which the work lands, and its target
         self.left_out: set[str] = set()  # new files that the last snapshot omitted as the check's output
         self.backups: list[str] = []  # the backup branches created since the worktree was opened
         self._changed_submodules: list[str] = []  # updated by each `_save_work`
@@ -438,7 +439,7 @@ class Worktree:
         work = parents[0]
         if len(parents) > 1:  # an unfinished merge: a temporary commit joins both histories
             work = await self._git.commit(f"{work}^{{tree}}", "Merge", *parents)
-        return await find_upstreams(self.files.checkout.git, self._project, self.base, work)
+        return await find_upstreams(self.files.checkout.git, self._project, self.base, work, self.series_refs)
 
     async def _stage_files(self) -> None:
         """Stage the agent's files. `git add --all` is not safe, because it would run git in nested repositories."""
@@ -555,6 +556,7 @@ class Worktrees:
         *,
         is_for_user: bool = False,
         is_base_unchecked: bool = False,
+        series_refs: Sequence[str] = (),
     ) -> AsyncIterator[Worktree]:
         """Yield a task's worktree. A new one begins at `start`. Afterwards it is removed if it has no work.
 
@@ -572,6 +574,7 @@ class Worktrees:
                     continue
                 worktree = Worktree(files, change_id_of(task["id"], task["createdAt"]), on_output)
                 worktree.is_base_unchecked = is_base_unchecked
+                worktree.series_refs = series_refs
                 try:
                     await worktree.open(start, is_for_user=is_for_user)
                     yield worktree
