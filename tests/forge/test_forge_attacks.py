@@ -70,7 +70,7 @@ async def test_a_login_does_not_pass_on_its_role(tracker: FollowedTracker, hoste
     account = {"username": "ada", "password": PASSWORD, "email": "other@example.com", "must_change_password": False}
     hosted.gitea.call("POST", "/admin/users", account)
     hosted.comment(1, "EVIL", by="ada")
-    [comment] = await tracker.forge.list_comments(ForgeThread("issue", 1))
+    [comment] = await tracker.forge.list_comments(ForgeThread(1))
     assert not comment.author.is_writer
 
 

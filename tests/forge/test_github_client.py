@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from jsonschema import ValidationError  # type: ignore[import-untyped]
+from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER
 from tests.support.github import TRIAGER, GitHubStandIn, token_of
 from tests.support.github_description import load_description
@@ -15,7 +16,6 @@ from tests.support.web_server import WebReply, WebRequest, scripted_web_server
 from claudebench.work.forge import github as github_client
 from claudebench.work.forge import rest
 from claudebench.work.forge.comments import write_comment
-from claudebench.work.forge.discovery import connect
 from claudebench.work.forge.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest, ForgeThread
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.forge
 
 BRANCH = "claudebench/pull/x"
-ISSUE = ForgeThread("issue", 1)
+ISSUE = ForgeThread(1)
 
 
 @pytest.fixture

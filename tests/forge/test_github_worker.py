@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from tests.integration.repositories import git
 from tests.integration.work.backlog import Backlog
+from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, WRITER
 from tests.support.github import GitHubStandIn, token_of
 
@@ -22,7 +23,6 @@ from claudebench.machine.forge_tokens import TOKEN_VARIABLES
 from claudebench.machine.project import Project
 from claudebench.testing import eventually
 from claudebench.work.forge import rest
-from claudebench.work.forge.discovery import connect
 from claudebench.work.issues.sync import IssueSync
 from claudebench.work.pull_requests.branches import PullRequestBranches
 from claudebench.work.pull_requests.records import PullRequestRecords

@@ -12,10 +12,11 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git
 from tests.integration.work.backlog import Backlog
+from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER, wait_until
 
 from claudebench.client.async_client import AsyncClient
-from claudebench.work.forge.discovery import connect, parse_issue_url
+from claudebench.work.forge.discovery import parse_issue_url
 from claudebench.work.forge.model import ForgeError
 from claudebench.work.issues.questions import INVITATION
 from claudebench.work.issues.records import list_open_issues

@@ -8,12 +8,12 @@ from unittest.mock import patch
 
 import pytest
 from tests.forge.branch_shop import BranchShop, open_branch_shop
+from tests.support.forges import connect
 from tests.support.git import git
 from tests.support.gitea import LABEL, STRANGER, WRITER, LineRemark
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
-from claudebench.work.forge.discovery import connect
 from claudebench.work.forge.model import ForgeError, ForgeRepository
 from claudebench.work.issues.sync import IssueSync
 from claudebench.work.pull_sync.sync import PullRequestSync

@@ -14,7 +14,7 @@ from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
-    from claudebench.work.pull_requests.model import RecordedCiState
+    from claudebench.work.forge.model import CiState
 
 SHOP = ForgeRepository("https://github.com", "acme", "shop")
 
@@ -26,7 +26,7 @@ async def add_issue(client: RawClient, number: int, title: str, body: str = "", 
     await client.call("issue.import", **place, **text, updatedAt=1)
 
 
-async def add_pull_request(client: RawClient, number: int, ci: RecordedCiState) -> None:
+async def add_pull_request(client: RawClient, number: int, ci: CiState) -> None:
     """Complete the next task, and record its open pull request."""
     await client.call("system.register", instanceId=WORKER, roles=[], deadAfterMs=3_600_000)
     task = (await client.call("task.claim", instanceId=WORKER))["task"]

@@ -91,7 +91,7 @@ async def _import(client: TerminalClient, repository: ForgeRepository, number: i
             raise NotFound(f"{repository.full_name} has no issue #{number}; it may be a pull request, or have moved")
         if not issue.is_open:
             raise Conflict(f"{repository.full_name}#{number} is closed; reopen it first")
-        comments = without_answers(await forge.list_comments(ForgeThread("issue", number)))
+        comments = without_answers(await forge.list_comments(ForgeThread(number)))
     is_foreign = not await _is_only_remote(git, repository)
     update = await import_issue(call, repository, issue, comments, isPinned=True, isForeign=is_foreign)
     for dependency in find_dependencies(issue.body):

@@ -137,7 +137,7 @@ class TerminalTakeover:
         if earlier_work.file_count:
             _print_files(earlier_work)
             output.print_note("These edits are saved in a commit there, so `git status` does not list them.")
-        if conflicts := self._run(takeover.worktree.unresolved()):
+        if conflicts := takeover.worktree.unresolved():
             output.print_note(f"It has conflict markers in {output.format_cell(list_names(conflicts))}.")
         if not (sys.stdin.isatty() and sys.stdout.isatty()):
             return TakeoverChoice.KEEP

@@ -22,7 +22,7 @@ FOLLOW_UP = " (follow-up)"
 REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"
 TASK_TRAILER = re.compile(rf"(?P<task>t-[0-9]{{1,18}}) \({REVISION}\)")
 """The value of our `Task` trailer."""
-OUR_KEY = re.compile(r"\b(Task-(?:Change|Check|Created|Mark|Rejected|Reverts|Settled)|(?i:Task)(?= ?:\s*t-\d)) ?:")
+OUR_KEY = re.compile(r"\b(Task-(?:Check|Created|Mark|Rejected|Reverts|Settled)|(?i:Task)(?= ?:\s*t-\d)) ?:")
 """The key of one of our trailers, in this or an earlier format."""
 TRAILER = re.compile(r"([A-Za-z][\w-]*|BREAKING CHANGE): \S")
 PROSE_TRAILER = re.compile(r"(BREAKING[ -]CHANGE|(?!Fixes)[A-Za-z]+): ")  # tools read `Signed-off-by` from one line

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-DIGEST_BYTES_MAX = 4_000_000
+SMALL_FILE_BYTES_MAX = 4_000_000
 OPEN_FOLDERS_MAX = 40
 O_PATH = getattr(os, "O_PATH", 0)  # opens a file without any permission. Only Linux has it
 
@@ -90,6 +90,6 @@ def read_small(path: Path) -> bytes | None:
     """Return the content of a regular file of at most 4 MB, or None."""
     with suppress(OSError), open(path, "rb", opener=open_regular) as file:
         size = os.fstat(file.fileno()).st_size
-        if size <= DIGEST_BYTES_MAX:
+        if size <= SMALL_FILE_BYTES_MAX:
             return file.read(size)
     return None

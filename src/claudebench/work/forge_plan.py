@@ -100,7 +100,7 @@ async def plan_forge(checkout: Checkout, options: ForgeOptions, user_token: str)
 async def _require_write_permissions(forge: Forge, options: ForgeOptions) -> None:
     """Raise `ForgeError` for a token that can only read. These writes go to nothing that exists."""
     with _raise_only_if_forbidden():
-        await forge.create_comment(ForgeThread("issue", UNUSED_NUMBER), "test")
+        await forge.create_comment(ForgeThread(UNUSED_NUMBER), "test")
     if options.opens_pull_requests:
         with _raise_only_if_forbidden():
             await forge.edit_pull_request(UNUSED_NUMBER, title="test", body="test")

@@ -60,7 +60,7 @@ def test_the_body_is_wrapped() -> None:
     assert write(f"Add it\n\n{body}") == f"Add it\n\n{wrapped}\n\n{OURS}"
 
 
-@given(st.lists(st.sampled_from(["Task:", "Task-Change:", "t-9", f"({ID}.9)", f"{ID}.9", " ", "\n", "\a", "x" * 70])))
+@given(st.lists(st.sampled_from(["Task:", "Task-Mark:", "t-9", f"({ID}.9)", f"{ID}.9", " ", "\n", "\a", "x" * 70])))
 def test_no_trailer_can_be_forged(parts: list[str]) -> None:
     """Only our trailer names a revision, however the agent's text is wrapped."""
     message = write("".join(parts) + f"\n\n{'x' * 70} Task:\nt-9 ({ID}.9)")

@@ -23,6 +23,7 @@ from claudebench.domains.changes.store import mask_comment
 from claudebench.domains.tasks.model import MESSAGE_MAX, Id, task_number
 from claudebench.guard.secrets.redaction import masked
 from claudebench.work.change import ONLY_LINE_COMMENTS, CommitId, RevisionNumber
+from claudebench.work.forge.model import CiState
 from claudebench.work.model import fit
 from claudebench.work.pull_requests.model import (
     FEEDBACK_BYTES_MAX,
@@ -30,7 +31,6 @@ from claudebench.work.pull_requests.model import (
     PullRequestFeedback,
     PullRequestRecord,
     PullRequestState,
-    RecordedCiState,
     read_stored_pull_request,
 )
 
@@ -93,7 +93,7 @@ class PullRequestRecordRequest(ChangeRequest):
         ),
     ] = ""
     head: Annotated[CommitId, Meta(description="Its latest commit")] = ""
-    ci: Annotated[RecordedCiState, Meta(description="The state of the head's CI")] = "none"
+    ci: Annotated[CiState, Meta(description="The state of the head's CI")] = "none"
     is_approved: Annotated[bool, Meta(description="Whether a reviewer has approved it")] = False
     merged_into: Annotated[CommitId, Meta(description="The target commit that has merged it")] = ""
     merged_revisions: Annotated[
@@ -141,7 +141,7 @@ class PullRequestTransition(EventPayload):
     state: PullRequestState
     number: int
     url: str
-    ci: RecordedCiState
+    ci: CiState
     rounds: int
 
 

@@ -46,7 +46,7 @@ async def write_comment(forge: Forge, thread: ForgeThread, key: str, text: str) 
         return await forge.create_comment(thread, body)
     if _normalise(existing.body) == body:
         return existing
-    return await forge.edit_comment(thread, existing.id, body)
+    return await forge.edit_comment(existing.id, body)
 
 
 def _normalise(body: str) -> str:

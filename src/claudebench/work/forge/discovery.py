@@ -64,7 +64,7 @@ class ForgeLogin:
 async def open_forge(git: Git, remote: str) -> AsyncIterator[Forge]:
     """Open the repository behind a remote. Nothing is sent yet: call `check_access` first."""
     login = await find_remote_login(git, remote)
-    async with _open(replace(login, repository=await with_former_key(git, login.repository))) as forge:
+    async with open_login(replace(login, repository=await with_former_key(git, login.repository))) as forge:
         yield forge
 
 
@@ -76,13 +76,8 @@ async def open_issue_forge(git: Git, repository: ForgeRepository) -> AsyncIterat
     login = await _find_login(repository, is_remote=repository.site in sites)
     if login is None:
         raise _missing_token(repository)
-    async with _open(replace(login, repository=await with_former_key(git, login.repository))) as forge:
+    async with open_login(replace(login, repository=await with_former_key(git, login.repository))) as forge:
         yield forge
-
-
-def connect(repository: ForgeRepository, kind: ForgeKind, token: str) -> AbstractAsyncContextManager[Forge]:
-    """Open a repository with a given token, without any discovery. Only tests use this."""
-    return _open(ForgeLogin(repository, kind, ForgeToken(token, "the caller")))
 
 
 def parse_issue_url(url: str) -> tuple[ForgeRepository, int] | None:
@@ -106,7 +101,8 @@ async def find_remote_login(git: Git, remote: str) -> ForgeLogin:
     raise _missing_token(repositories[0])
 
 
-def _open(login: ForgeLogin) -> AbstractAsyncContextManager[Forge]:
+def open_login(login: ForgeLogin) -> AbstractAsyncContextManager[Forge]:
+    """Open the client for a login's kind of forge."""
     if login.kind == "github":
         return aclosing(GitHubForge(login.repository, login.token))
     return aclosing(GiteaForge(login.repository, login.token))

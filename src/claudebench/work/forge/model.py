@@ -194,9 +194,8 @@ class CiResult:
 
 @dataclass(frozen=True, slots=True)
 class ForgeThread:
-    """The conversation of an issue or a pull request. Some forges, such as GitLab, number the two separately."""
+    """The conversation of an issue or a pull request."""
 
-    kind: Literal["issue", "pull_request"]
     number: int
 
 
@@ -225,7 +224,7 @@ class Forge(Protocol):
     async def create_comment(self, thread: ForgeThread, body: str) -> ForgeComment:
         """Add a comment. Use `comments.write_comment`, which does not write one twice."""
 
-    async def edit_comment(self, thread: ForgeThread, comment_id: int, body: str) -> ForgeComment:
+    async def edit_comment(self, comment_id: int, body: str) -> ForgeComment:
         """Replace a comment's text."""
 
     async def find_pull_request(self, branch: str, target: str) -> ForgePullRequest | None:

@@ -145,7 +145,7 @@ class RestForge(ABC):
         comment = await self._api.write("POST", path, RestComment, body=body[:BODY_CHARACTERS_MAX])
         return await self._make_comment(comment)
 
-    async def edit_comment(self, thread: ForgeThread, comment_id: int, body: str) -> ForgeComment:  # noqa: ARG002
+    async def edit_comment(self, comment_id: int, body: str) -> ForgeComment:
         """Replace a comment's text."""
         path = f"{self._path}/issues/comments/{comment_id}"
         comment = await self._api.write("PATCH", path, RestComment, body=body[:BODY_CHARACTERS_MAX])

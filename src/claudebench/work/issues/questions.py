@@ -75,7 +75,7 @@ class QuestionMirror:
                 continue
             if ending := await self._settle(thread, task, own_key(comment), comments[index + 1 :]):
                 body = comment.body.rstrip().removesuffix(INVITATION) + ending
-                comments[index] = await self.forge.edit_comment(thread, comment.id, body)
+                comments[index] = await self.forge.edit_comment(comment.id, body)
             else:
                 is_waiting = True
         if not is_waiting:

@@ -241,7 +241,7 @@ class IssueSync:
     async def _sync_thread(self, issue: ForgeIssue, asking: list[dict[str, Any]]) -> list[ForgeComment]:
         if not issue.comment_count and not asking:
             return []
-        thread = ForgeThread("issue", issue.number)
+        thread = ForgeThread(issue.number)
         return await self._questions.sync(thread, asking, await self._forge.list_comments(thread))
 
     async def _withdraw(

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import CHANGE_ID_LENGTH
 from claudebench.work.commit_message import REVISION, TASK_TRAILER
-from claudebench.work.merge_queue import takeover
+from claudebench.work.merge_queue import old_format
 from claudebench.work.merge_queue.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 SERIES_MAX = 1000  # commits
 BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series
 COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
-QUOTED_REVISION = re.compile(rf"^[ \t*>-]*(?:Task: t-\d+ \(|Task-Change: ){REVISION}\)?[ \t\r]*$", re.MULTILINE)
-"""Our trailer in this or the previous format, also as a squash quotes it."""
+QUOTED_REVISION = re.compile(rf"^[ \t*>-]*Task: t-\d+ \({REVISION}\)[ \t\r]*$", re.MULTILINE)
+"""Our trailer, also as a squash quotes it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     ahead = await read_log(git, [tip, f"^{target}"], *options)
     kept = ahead
     if not all(map(_is_task_work, ahead)):
-        former_ids = await _find_former_commits(git, tip, target, target_ref, [*bases, *takeover.find_bases(ahead)])
+        former_ids = await _find_former_commits(git, tip, target, target_ref, [*bases, *old_format.find_bases(ahead)])
         kept = [commit for commit in ahead if commit.id not in former_ids or _is_task_work(commit)]
 
     # In a shallow clone, the oldest commit seems to have no parent. A rebuild would omit it and all before it.
@@ -80,7 +80,7 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     if has_root and await git.run("rev-parse", "--is-shallow-repository") == "true":
         raise MergeQueuePaused(f"This clone is shallow, and lacks the start of {LANDED}. Fetch the whole history.")
 
-    settled_ids = takeover.find_settled(ahead)
+    settled_ids = old_format.find_settled(ahead)
     commits = [commit for commit in kept if commit.has_one_parent and commit.id not in settled_ids]
     if len(commits) > SERIES_MAX or len(ahead) == BRANCH_COMMITS_MAX:
         raise MergeQueuePaused(
@@ -143,7 +143,7 @@ async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str,
 
 async def _without_reverted(git: Git, commits: list[LoggedCommit], target: str) -> list[LoggedCommit]:
     """Leave out the reverted commits of an old branch. A revert stays only if the target still needs it."""
-    reverts = takeover.find_reverts(commits)
+    reverts = old_format.find_reverts(commits)
     if not reverts:
         return commits
     merged = await find_merged(git, commits, target)
@@ -156,7 +156,7 @@ async def _without_reverted(git: Git, commits: list[LoggedCommit], target: str) 
 
 
 def _is_task_work(commit: LoggedCommit) -> bool:
-    return commit.has_one_parent and (bool(identify_commit(commit).task_id) or takeover.is_revert(commit))
+    return commit.has_one_parent and (bool(identify_commit(commit).task_id) or old_format.is_revert(commit))
 
 
 async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCommit]:
@@ -187,7 +187,7 @@ def identify_commit(commit: LoggedCommit) -> SeriesCommit:
     fields = (commit.id, commit.parent, commit.tree, commit.message, commit.author)
     # A project can have `Task` trailers of its own.
     trailers = [match for value in commit.trailers("Task") if (match := TASK_TRAILER.fullmatch(value))]
-    trailer = trailers[0] if len(trailers) == 1 else TASK_TRAILER.fullmatch(takeover.convert_trailers(commit))
+    trailer = trailers[0] if len(trailers) == 1 else TASK_TRAILER.fullmatch(old_format.convert_trailers(commit))
     if trailer:
         revision = int(trailer["revision"])
         return SeriesCommit(

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from claudebench.work.change import CommitId, LineComment
+from claudebench.work.forge.model import CiState
 
 PULL_SERIES_PREFIX = "shared/pull/"
 PULL_BRANCH_PREFIX = "claudebench/pull/"
@@ -20,7 +21,6 @@ AUTOMATIC_ROUNDS_MAX = 3  # as in core/ledger/pull_requests.lua
 FEEDBACK_KEYS_MAX = 1_000  # of one delivery
 FEEDBACK_BYTES_MAX = 20_000  # of the reason, and also of the output
 
-RecordedCiState = Literal["none", "pending", "passed", "failed", "needs_person"]
 FeedbackKey = Annotated[str, Meta(min_length=1, max_length=128)]
 FeedbackResult = Literal["delivered", "asked", "known", "refused"]
 """`asked`: it is stored, but the rounds are used up, so the task waits for an answer. `known`: one of its keys was
@@ -52,7 +52,7 @@ class PullRequestRecord(msgspec.Struct, rename="camel", kw_only=True, omit_defau
     number: int = 0
     url: str = ""
     head: Annotated[str, Meta(description="Its latest commit on the forge")] = ""
-    ci: Annotated[RecordedCiState, Meta(description="The state of the head's CI")] = "none"
+    ci: Annotated[CiState, Meta(description="The state of the head's CI")] = "none"
     is_approved: bool = False
     rounds: Annotated[int, Meta(description="How often it has gone back to an agent since the user last answered")] = 0
     delivered: Annotated[list[str], Meta(description="The keys of the delivered feedback, while it is open")] = []

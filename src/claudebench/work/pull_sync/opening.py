@@ -71,7 +71,7 @@ async def close_duplicates(forge: Forge, recorded: Collection[int]) -> None:
     for pull in pulls:
         original = originals.get((pull.branch, pull.target))
         if original and original != pull.number:
-            thread = ForgeThread("pull_request", pull.number)
+            thread = ForgeThread(pull.number)
             await write_comment(forge, thread, "duplicate", f"Closed as a duplicate of #{original}.")
             await forge.close_pull_request(pull.number)
 

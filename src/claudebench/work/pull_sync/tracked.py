@@ -66,7 +66,7 @@ class TrackedPull:
     @property
     def thread(self) -> ForgeThread:
         """The pull request's conversation."""
-        return ForgeThread("pull_request", self.record.number)
+        return ForgeThread(self.record.number)
 
     @property
     def name(self) -> str:

@@ -14,12 +14,13 @@ from claudebench.work.pull_requests.model import PullRequestState
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from claudebench.work.forge.model import CiState
     from claudebench.work.issues.model import IssueRecord
     from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.pull_requests.model import PullRequestRecord, RecordedCiState
+    from claudebench.work.pull_requests.model import PullRequestRecord
 
 WEB_URL = re.compile(r"https?://[\w.:\[\]-]+/[\w./%~+-]*", re.ASCII)
-CI_LABELS: dict[RecordedCiState, str] = {
+CI_LABELS: dict[CiState, str] = {
     "none": "no CI result",
     "pending": "CI is running",
     "passed": "CI passed",

@@ -221,7 +221,7 @@ class TaskRounds:
     async def _prepare_revision(self) -> Revision | None:
         """Return the work as the change's next revision, or None if it has gone back to the agent."""
         snapshot = await self._worktree.snapshot()
-        if unresolved := await self._worktree.unresolved():
+        if unresolved := self._worktree.unresolved():
             feedback = describe_conflict(unresolved, has_markers_left=True)
             await self._fail_round(feedback, f"markers are left in {list_names(unresolved)}")
             return None

@@ -199,14 +199,14 @@ class Worktree:
         """
         snapshot = await self._save_work()
         missing = [commit for commit in restore if not self.has_restored([commit])]
-        conflicts = await self.unresolved()
+        conflicts = self.unresolved()
         commit = snapshot.commit
         if snapshot.base != tip or missing:
             commit, new_conflicts = await self._replay(snapshot, tip, missing)
             conflicts = sorted({*conflicts, *new_conflicts})
             await self._move_work(Snapshot(tip, commit), conflicts, missing)
             # Markers show both sides. In a conflict without them, as in a binary file, the task's side is gone.
-            may_lose_work = snapshot.commit != snapshot.base and conflicts != await self.unresolved()
+            may_lose_work = snapshot.commit != snapshot.base and conflicts != self.unresolved()
             if may_lose_work and await self._git.is_ahead(snapshot.commit, commit):
                 await self._back_up(snapshot.commit)
         await self._set_up(tip, commit)
@@ -260,7 +260,7 @@ class Worktree:
         await self._save_work()
         return await self._git.changed_paths(self.state.submitted, self.head)
 
-    async def unresolved(self) -> list[str]:
+    def unresolved(self) -> list[str]:
         """Return the files of the last conflict that still have markers."""
         return [path for path in self.files.record.conflicts if self.files.has_markers(path)]
 

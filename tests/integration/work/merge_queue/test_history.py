@@ -37,11 +37,11 @@ async def digests(graph: CommitGraph, *ids: str) -> list[str]:
 
 async def test_message(graph: CommitGraph) -> None:
     """A message returns its identity and summary, and an agent's text cannot name another change."""
-    message = write_message(default_message("word " * 30, f"One.\n\nTask-\aChange: {'f' * 12}.9"), "t-1", ID, 2)
+    message = write_message(default_message("word " * 30, f"One.\n\nTask-\aMark: {'f' * 12}.9"), "t-1", ID, 2)
     (commit,) = await read_commits(graph.git, [graph.commit(graph.root, {}, message)])
     assert (commit.task_id, commit.change_id, commit.revision) == ("t-1", ID, 2)
     assert len(commit.subject) <= 72
-    assert read_summary(commit.message, "word " * 30) == f"One.\n\nTask-Change - {'f' * 12}.9"
+    assert read_summary(commit.message, "word " * 30) == f"One.\n\nTask-Mark - {'f' * 12}.9"
     assert read_summary("Subject\n\nA person's text.", "Subject") == "A person's text."
     assert await read_merged_revisions(graph.git, commit.id) == {ID: 2}
 
@@ -116,7 +116,7 @@ async def test_long_series(graph: CommitGraph, monkeypatch: pytest.MonkeyPatch) 
 
 async def test_merged_revisions(graph: CommitGraph) -> None:
     """Squash messages count, the highest revision wins, and the newest change is first."""
-    squash = f"Squash\r\n\r\n* Task-Change: {'a' * 12}.3\r\n    Task-Change: {'b' * 12}.1\nTask-Change: {ID}.1\n\nEnd"
+    squash = f"Squash\r\n\r\n* Task: t-2 ({'a' * 12}.3)\r\n    Task: t-3 ({'b' * 12}.1)\nTask: t-1 ({ID}.1)\n\nEnd"
     target = graph.commit(graph.commit(graph.root, {}, MESSAGE), {}, squash)
     assert list((await read_merged_revisions(graph.git, target)).items()) == [("a" * 12, 3), ("b" * 12, 1), (ID, 2)]
 

@@ -304,10 +304,10 @@ async def test_an_update_leaves_conflicts_as_markers(shop: Path) -> None:
         act(worktree, "echo mine > a; touch new")
         tip = land(shop, {"a": "theirs\n", "other": ""})
 
-        assert await worktree.update(tip) == await worktree.unresolved() == ["a"]
+        assert await worktree.update(tip) == worktree.unresolved() == ["a"]
         assert git(worktree.path, "status", "--short", "--branch") == f"## {worktree.branch}"
         act(worktree, "grep -q mine a; grep -q theirs a; echo both > a")
-        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a", "A new"], tip, [])
+        assert (await changes(worktree), worktree.base, worktree.unresolved()) == (["M a", "A new"], tip, [])
 
 
 @pytest.mark.parametrize(
@@ -323,7 +323,7 @@ async def test_an_agent_can_take_in_landed_work_itself(shop: Path, script: str) 
     async with check_out(await open_worktrees(shop)) as worktree:
         tip = land(shop, {"a": "theirs\n", "other": ""})
         act(worktree, f"echo mine > a; git commit -qam mine; {script}")
-        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a"], tip, [])
+        assert (await changes(worktree), worktree.base, worktree.unresolved()) == (["M a"], tip, [])
 
 
 async def test_an_unfinished_rebase_hides_no_markers(shop: Path) -> None:
@@ -332,7 +332,7 @@ async def test_an_unfinished_rebase_hides_no_markers(shop: Path) -> None:
         act(worktree, "echo mine > a")
         assert await worktree.update(land(shop, {"a": "theirs\n"})) == ["a"]
         act(worktree, f"git rebase -q {LANDED} || echo both > a; git add a")
-        assert (await changes(worktree), await worktree.unresolved()) == (["M a"], ["a"])
+        assert (await changes(worktree), worktree.unresolved()) == (["M a"], ["a"])
 
 
 async def test_a_reset_does_not_revert_landed_work(shop: Path) -> None:
@@ -371,7 +371,7 @@ async def test_the_next_attempt_continues_after_a_kill(
 
     async with check_out(worktrees) as worktree:
         assert git(worktree.path, "status") == "On branch claudebench/t-17\nnothing to commit, working tree clean"
-        assert (await changes(worktree), await worktree.unresolved()) == (["M a", "A new"], unresolved)
+        assert (await changes(worktree), worktree.unresolved()) == (["M a", "A new"], unresolved)
     assert git(shop, "status", "--short", "--branch") == "## main"
     assert bool(git(shop, "log", "--branches", "--", "half")) == ("half" in script)
 
@@ -399,7 +399,7 @@ async def test_an_interrupted_checkout_is_no_change(shop: Path, monkeypatch: pyt
             await worktree.update(tip := land(shop, {"a": "theirs\n", "web/c": ""}))
 
     async with check_out(worktrees) as worktree:
-        assert (await changes(worktree), worktree.base, await worktree.unresolved()) == (["M a"], tip, ["a"])
+        assert (await changes(worktree), worktree.base, worktree.unresolved()) == (["M a"], tip, ["a"])
 
 
 async def test_the_setup_runs_until_it_has_finished_once(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:

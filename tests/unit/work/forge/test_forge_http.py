@@ -10,11 +10,11 @@ from traceback import format_exception
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.forges import connect
 from tests.support.tables import for_each_row
 from tests.support.web_server import ScriptedWebServer, WebReply, scripted_web_server
 
 from claudebench.work.forge import http, transport
-from claudebench.work.forge.discovery import ForgeKind, connect
 from claudebench.work.forge.model import Forge, ForgeError, ForgeRepository, ForgeThread
 
 if TYPE_CHECKING:
@@ -22,8 +22,10 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
     from pathlib import Path
 
+    from claudebench.work.forge.discovery import ForgeKind
+
 TOKEN = "the-secret-of-this-test"
-THREAD = ForgeThread("issue", 1)
+THREAD = ForgeThread(1)
 COMMENT = {"html_url": "", "created_at": "2026-01-01T00:00:00Z", "updated_at": "2026-01-01T00:00:00Z"}
 USED_UP = {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset": "700", "Date": "Thu, 01 Jan 1970 00:01:40 GMT"}
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 
 from claudebench.work.commit_message import keep_task_trailer
-from claudebench.work.files import DIGEST_BYTES_MAX
+from claudebench.work.files import SMALL_FILE_BYTES_MAX
 from claudebench.work.model import CHECK_BYTES_MAX, DIFF_BYTES_MAX, CheckResult, fit, list_names
 from claudebench.work.worktrees.hooks.discovery import MANAGER_FILES, read_package_hooks
 from claudebench.work.worktrees.hooks.file_versions import replace_files
@@ -139,8 +139,8 @@ class StagedCommit:
         """Return whether the change to a file affects what the hooks run."""
         if path == "package.json":
             base, commit = self._snapshot
-            old = await self._git.run("cat-file", "blob", f"{base}:{path}", bytes_max=DIGEST_BYTES_MAX)
-            new = await self._git.run("cat-file", "blob", f"{commit}:{path}", bytes_max=DIGEST_BYTES_MAX)
+            old = await self._git.run("cat-file", "blob", f"{base}:{path}", bytes_max=SMALL_FILE_BYTES_MAX)
+            new = await self._git.run("cat-file", "blob", f"{commit}:{path}", bytes_max=SMALL_FILE_BYTES_MAX)
             return read_package_hooks(old) != read_package_hooks(new)
         scripts = tuple(f"{script}/" for hook in hooks for script in hook.scripts)
         return f"{path}/".startswith(scripts) or bool(MANAGER_FILES.search(path))

@@ -5,8 +5,6 @@
 - A rejection added a revert commit, with the reverted commit's mark in `Task-Reverts`.
 - A moved target was merged in, as the first parent. The merge listed in `Task-Settled` the commits that the target
   had copied or dropped.
-
-A later format differs from today's only in its trailers: the change and the revision were in `Task-Change`.
 """
 
 from __future__ import annotations
@@ -25,10 +23,8 @@ MARK = re.compile(r"^[ \t*>-]*Task-Mark: (\w+)", re.MULTILINE)  # a squash can i
 
 
 def convert_trailers(commit: LoggedCommit) -> str:
-    """Return the value of today's `Task` trailer for a task's commit in an earlier format, or ''."""
+    """Return the value of today's `Task` trailer for a task's commit in the old format, or ''."""
     task_id = commit.trailer("Task")
-    if revision := commit.trailer("Task-Change"):
-        return f"{task_id} ({revision})"
     if not _mark_of(commit) or not task_id:
         return ""
     try:
