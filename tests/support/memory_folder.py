@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,9 +21,19 @@ def memory_folder(fallback: Path) -> Iterator[Path]:
     """Yield an empty folder in memory, or `fallback` where that is too small or cannot hold programs, as in Docker."""
     if not _is_usable():
         yield fallback
+        _wait_for_erasers(fallback)
         return
     with TemporaryDirectory(prefix="claudebench-", dir=MEMORY, ignore_cleanup_errors=True) as folder:
         yield Path(folder).resolve()
+        _wait_for_erasers(Path(folder))
+
+
+def _wait_for_erasers(folder: Path) -> None:
+    """Wait for the processes that delete worktrees, so that none outlives its test or disturbs the clean-up."""
+    for worktrees_dir in [*folder.glob("*.worktrees"), *folder.glob("*/*/*.worktrees")]:
+        lock = os.open(worktrees_dir, os.O_RDONLY)
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        os.close(lock)
 
 
 def _is_usable() -> bool:

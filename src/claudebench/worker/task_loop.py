@@ -359,7 +359,11 @@ class TaskLoop:
         id_ = running.job.id
         if self._jobs.get(id_) is not running:
             return
-        log.warning("%s cannot be interrupted and loses its slot; it is at:\n%s", id_, format_stack(running.execution))
+        if self.is_stopping:  # the user wants to leave, and no slot is needed any more
+            log.warning("%s has not stopped yet; its task is released", id_)
+        else:
+            stack = format_stack(running.execution)
+            log.warning("%s cannot be interrupted and loses its slot; it is at:\n%s", id_, stack)
         self._abandoned_jobs[id_] = self._jobs.pop(id_)
         if len(self._abandoned_jobs) > self._registration["capacity"] and not self.is_stopping:
             count = len(self._abandoned_jobs)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from contextlib import closing, suppress
 from threading import Event
 from typing import TYPE_CHECKING, Any
@@ -109,6 +110,27 @@ async def test_too_many_stuck_functions_end_the_worker(
     with pytest.raises(RuntimeError, match="2 functions cannot be interrupted"):
         await run
     assert "in ignore\n" in caplog.text
+
+
+async def test_a_forced_stop_prints_no_stack(worker: Worker, end: Event, caplog: pytest.LogCaptureFixture) -> None:
+    """A function that outlasts the second signal gets one line in the log."""
+    jobs: list[Job] = []
+
+    @worker.task()
+    def fetch(job: Job) -> None:
+        jobs.append(job)
+        end.wait()
+
+    run = asyncio.create_task(worker.run_async())
+    task = await fetch.enqueue_async()
+    await eventually(lambda: jobs)
+    assert signal.getsignal(signal.SIGINT) is not signal.default_int_handler  # which would end pytest
+    for _ in range(2):
+        signal.raise_signal(signal.SIGINT)
+    await asyncio.wait([run])
+    await eventually(lambda: task.id in caplog.text.partition("stopping now")[2])
+    worker.async_client.close()
+    assert "in fetch" not in caplog.text
 
 
 async def test_waiting_functions_lend_their_slot(worker: Worker) -> None:

@@ -19,11 +19,12 @@ from typing import IO, TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.errors import Stale
-from claudebench.work import leased_lock
-from claudebench.work.worktrees import directory
+from claudebench.work import eraser, leased_lock
+from claudebench.work.files import erase
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
+    from pathlib import Path
     from random import Random
 
     import pytest
@@ -222,9 +223,13 @@ def simulate(monkeypatch: pytest.MonkeyPatch) -> None:
         _flock(file, operation)
         current_process().locked_files.add(file)
 
+    def erase_at_once(worktrees_dir: Path) -> None:
+        for path in eraser.list_discarded(worktrees_dir):
+            erase(path)
+
     monkeypatch.setattr(asyncio, "create_subprocess_exec", start_git)
     monkeypatch.setattr(fcntl, "flock", flock)
-    monkeypatch.setattr(directory, "ERASER", InlineExecutor())
+    monkeypatch.setattr(eraser, "start_eraser", erase_at_once)
     monkeypatch.setattr(leased_lock, "ADVISORY_LEASE_S", 600)  # only `lose_leases` ends a lease
     # Otherwise the speed of the machine would decide whether a repeated commit gets the same id.
     monkeypatch.setenv("GIT_AUTHOR_DATE", "2026-01-01T00:00:00Z")

@@ -40,6 +40,7 @@ async def trimming_idle_worktrees(worktrees: Worktrees, client: AsyncClient) -> 
 
 async def _trim_idle(worktrees: Worktrees, client: AsyncClient) -> None:
     with suppress(GitError, OSError):
+        worktrees.resume_deletions()
         await worktrees.delete_abandoned_scratch()
         await asyncio.to_thread(worktrees.sandbox_caches.trim)
     for stored in await asyncio.to_thread(worktrees.list_untrimmed):

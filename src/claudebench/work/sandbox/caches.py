@@ -9,8 +9,9 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
+from claudebench.work.eraser import discard
 from claudebench.work.file_locks import try_to_lock
-from claudebench.work.files import erase, read_small
+from claudebench.work.files import read_small
 from claudebench.work.sandbox.policy import Mount
 from claudebench.work.sandbox.registry_settings import expand_path
 
@@ -58,6 +59,7 @@ class SandboxCaches:
     """The caches of all worktrees in a folder."""
 
     def __init__(self, worktrees_dir: Path) -> None:
+        self._worktrees_dir = worktrees_dir
         self.folder = worktrees_dir / SANDBOXES / "caches"
         self._lock_file = self.folder.with_suffix(".lock")  # its time shows when the caches were last measured
 
@@ -81,12 +83,10 @@ class SandboxCaches:
         if self._measure() <= CACHE_BYTES_MAX:
             self._lock_file.touch()
             return
-        deleted = self.folder.parent.with_name(f".deleted-{uuid4().hex}")
         with self._lock_file.open("a") as lock:
             if try_to_lock(lock):
                 self._lock_file.write_text(uuid4().hex)
-                self.folder.rename(deleted)
-        erase(deleted)
+                discard([self.folder], self._worktrees_dir)
 
     def _measure(self) -> int:
         size = 0

@@ -15,15 +15,14 @@ import json
 import os
 import re
 import shutil
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 from stat import S_ISDIR
 from typing import TYPE_CHECKING, Any, NamedTuple
-from uuid import uuid4
 
 import msgspec
 
+from claudebench.work.eraser import discard
 from claudebench.work.files import erase, read_small
 from claudebench.work.git import Git
 from claudebench.work.model import CheckResult, RoundPhase, RoundState
@@ -65,8 +64,6 @@ GIT_SETTINGS = (
 )  # fmt: skip
 """With these, git writes all files, in parallel, and notices each change to them."""
 SANDBOXED_GIT_TIMEOUT_S = 1_800  # a huge sparse file, or a server named in `.lfsconfig`, can keep git busy for ever
-ERASER = ThreadPoolExecutor(1)
-"""Deletes files in the background. A disk that discards freed blocks can need a minute for a large worktree."""
 
 
 class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files": "made", "state": "memory"}):
@@ -497,15 +494,11 @@ class WorktreeDirectory:
 
     async def delete(self) -> None:
         """Delete the worktree. It is renamed first, because a half-deleted one would look like the task's change."""
-        await asyncio.wrap_future(ERASER.submit(lambda: None))  # wait for earlier deletions, or they would pile up
-        for folder in (sandbox_folder(self.path), self.path):
-            with suppress(FileNotFoundError):
-                folder.rename(self.path.with_name(f".deleted-{uuid4().hex}"))
+        tools = [] if self.git_dir.is_symlink() else [self.tools_dir]
+        discard([sandbox_folder(self.path), self.path, *tools], self.path.parent)
         erase(self.git_dir / "gitdir")  # first, because git ignores a worktree without this file
         erase(self.git_dir)
         self.save(setup="", task_files=None, setup_files={}, included=[], moving_to="", is_sandboxed=bool(self.sandbox))
-        for renamed in self.path.parent.glob(".deleted-*"):  # including those that a killed worker has left
-            ERASER.submit(erase, renamed)
 
 
 def select_manifests(paths: list[str], project: Project) -> list[str]:

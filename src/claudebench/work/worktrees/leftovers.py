@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.work.files import erase
+from claudebench.work.eraser import discard
 from claudebench.work.sandbox.sandbox import sandbox_folder
 from claudebench.work.worktrees.check_output import read_check_output
 
@@ -46,15 +46,12 @@ def _delete_reproducible(files: WorktreeDirectory, untracked: list[str]) -> None
     # A nested repository stays whole, because its own history decides which of its files matter.
     repositories = tuple(name.removesuffix(".git") for name in names if Path(name).name == ".git")
     from_check = read_check_output(files).select_reproducible(names)
+    names = [name for name in names if not name.startswith(repositories)]
+    caches = [files.path / name for name in names if files.is_cache(name)]
+    discard([*caches, files.tools_dir, sandbox_folder(files.path) / "home"], files.path.parent)
     for name in reversed(names):  # a folder comes after its content
         path = files.path / name
-        if name.startswith(repositories):
-            continue
-        if files.is_cache(name):
-            erase(path)
-        elif name in from_check or files.is_from_setup(name):
+        if name in from_check or files.is_from_setup(name):
             delete = os.rmdir if not path.is_symlink() and path.is_dir() else os.unlink
             with suppress(OSError):  # a folder stays if it is not empty
                 delete(path)
-    erase(files.tools_dir)
-    erase(sandbox_folder(files.path) / "home")

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from msgspec.structs import replace
 
 from claudebench.work.change import change_id_of
+from claudebench.work.eraser import is_eraser_behind, start_eraser
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.files import erase, exists_inside, read_small
 from claudebench.work.git import GitError
@@ -52,10 +53,12 @@ if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1
+ERASER_CHECK_S = 0.5
 LISTING_BYTES_MAX = 500_000
 SAVE_MESSAGE = "Save the work"
 UPDATE_MESSAGE = f"Put the work on top of {LANDED}"
 SANDBOX_SWITCHED_OFF = b"[ClaudeBench: this task began in the sandbox. Its files now run with all your rights]\n"
+WAITS_FOR_ERASER = b"[ClaudeBench: waiting until earlier worktrees are deleted, so that the disk does not fill up]\n"
 STARTED_FROM = ("rebase-merge/orig-head", "rebase-apply/orig-head", "BISECT_START")
 """During a rebase or a bisection, one of these files names the commit at which it started."""
 
@@ -164,6 +167,7 @@ class Worktree:
     async def open(self, start: str, *, is_for_user: bool = False) -> None:
         """Create the worktree at `start`, or repair what the last attempt left. Then set it up."""
         if self.is_new:
+            await self._wait_for_disk_space()
             self.state.is_open_to_user = is_for_user
             await self.files.move_to(start, base=start, head=start, is_sandboxed=bool(self.files.sandbox))
             await self._set_up(start, start, is_untouched=True)
@@ -288,6 +292,13 @@ class Worktree:
             leftovers = await self.remove()
             if not leftovers:
                 self.save_state()  # an agent that has asked a question resumes its conversation later
+
+    async def _wait_for_disk_space(self) -> None:
+        """Hold a new worktree back while the disk deletes old ones much more slowly than tasks finish."""
+        if is_eraser_behind(self.path.parent):
+            self._on_output(WAITS_FOR_ERASER)
+            while is_eraser_behind(self.path.parent):  # noqa: ASYNC110 - the eraser is another process
+                await asyncio.sleep(ERASER_CHECK_S)
 
     async def _replay(self, snapshot: Snapshot, tip: str, restore: list[str]) -> tuple[str, list[str]]:
         """Apply the commits of `restore` and then the snapshot to `tip`. Return a commit, and its conflicts."""
@@ -639,6 +650,10 @@ class Worktrees:
             finally:
                 await files.delete()
                 files.save(base="")
+
+    def resume_deletions(self) -> None:
+        """Have the folders deleted that an interrupted eraser has left."""
+        start_eraser(self._worktrees_dir)
 
     async def delete_abandoned_scratch(self) -> None:
         """Delete the scratch worktree of a killed worker, with its copies of the included files."""

@@ -16,10 +16,11 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project
+from claudebench.testing import eventually
 from claudebench.work.model import LANDED, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
-from claudebench.work.worktrees.directory import ERASER, WorktreeDirectory
+from claudebench.work.worktrees.directory import WorktreeDirectory
 from claudebench.work.worktrees.worktrees import Worktrees
 from claudebench.worker.job import FailTask
 
@@ -88,8 +89,7 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
         assert git(shop, "worktree", "prune", "--dry-run", "--verbose") == ""
         assert str(worktree.path) in git(shop, "worktree", "list")
 
-    await asyncio.wrap_future(ERASER.submit(int))
-    assert not any(worktree.path.parent.iterdir())
+    await eventually(lambda: not any(worktree.path.parent.iterdir()))
     assert git(shop, "for-each-ref", "--format=%(refname:short)") == "main"
     assert records(shop) == []
 
@@ -232,8 +232,7 @@ async def test_files_of_the_setup_are_no_change(shop: Path) -> None:
         act(worktree, "echo 2 > uv.lock")
         assert await changes(worktree) == ["A uv.lock"]
         assert await worktree.remove() == []
-    await asyncio.wrap_future(ERASER.submit(int))
-    assert not any(worktree.path.parent.iterdir())
+    await eventually(lambda: not any(worktree.path.parent.iterdir()))
 
 
 async def test_ignored_files_are_included_and_never_land(shop: Path) -> None:
