@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from claudebench.amounts import describe_usage
 from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
+from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
 from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
@@ -511,10 +512,16 @@ async def _is_reply_to_review(client: AsyncClient, job: Job, question: AskUser) 
 
 
 async def _describe_loss(client: AsyncClient, job: Job) -> tuple[str, str]:
-    """Return the outcome and the reason for a task that this worker has lost. Its pull request can be the cause."""
+    """Return the outcome and the reason for a task that this worker has lost. Review can be the cause."""
     pull_request = await _find_pull_request(client, job)
     if pull_request and pull_request.task_status != "cancelled" and pull_request.state in PULL_REQUEST_NEWS:
         return "released", PULL_REQUEST_NEWS[pull_request.state]
+    with suppress(ClaudeBenchError):  # a task need not have a change
+        change = await client.call("change.get", id=job.id, timeout_s=HEARTBEAT_TIMEOUT_S)
+        if change["state"] == ChangeState.REJECTED:
+            return "rejected", "it returns to its agent"
+        if change["state"] == ChangeState.EVICTED:
+            return "released", "its change was evicted"
     return CANCELLED["lost"]
 
 

@@ -93,6 +93,8 @@ async def test_a_rejection_reaches_a_change_that_has_not_landed(backlog: Backlog
 
     assert backlog.files == ["list", "slow", "t-1", "t-2", "t-3"]
     assert len(backlog.runs) == 6
+    assert backlog.texts("rejected")
+    assert not backlog.texts("cancelled")
     assert backlog.count_conversations("t-3") == 1
 
 
