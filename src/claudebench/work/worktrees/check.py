@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import re
 import socket
 from pathlib import Path
 from time import monotonic
@@ -12,11 +11,11 @@ from typing import TYPE_CHECKING
 
 from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
 from claudebench.work.programs.process import run_program
+from claudebench.work.worktrees.plain_output import PlainOutput
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-COLOUR = re.compile(rb"\x1b\[[\d;]*[mK]")
 NOT_FOUND = 127  # the shell's exit code for an unknown command
 NOT_FOUND_HINT = (
     "a command was not found. A worktree has none of the ignored files of your checkout, such as .venv or "
@@ -48,12 +47,12 @@ async def run_shell(
     `lock` is a lock's file descriptor, which stays open until all these processes have ended.
     With `mount_options`, it runs in a sandbox.
     """
-    output_tail = bytearray()
+    plain = PlainOutput(CHECK_BYTES_MAX)
     began_s = monotonic()
 
     def add(output: bytes) -> None:
-        """Forward output, and keep its end, without colour codes, for the result."""
-        output_tail[:] = COLOUR.sub(b"", output_tail + output)[-CHECK_BYTES_MAX:]
+        """Forward output, and keep its end, as plain text, for the result."""
+        plain.add(output)
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
@@ -75,7 +74,8 @@ async def run_shell(
         add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
-    output = fit(output_tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
+    plain.finish()
+    output = fit(plain.tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
     return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output, timed_out)
 
 

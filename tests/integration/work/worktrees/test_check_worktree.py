@@ -57,6 +57,14 @@ async def test_the_output_has_no_colours(shop: Path) -> None:
     assert result.output == "1 failed"
 
 
+async def test_the_output_has_no_overwritten_progress(shop: Path) -> None:
+    """Thousands of updates of a progress line neither bury an error nor push it out."""
+    progress = r"printf '\033[?25lChecking %s files\033[1G' $(seq 5000); printf '%s\r' $(seq 5000)"
+    link = r"printf '\033[2K\033]8;;file:///a.js\033\\[warn] a.js\033]8;;\007\033(B\r\n'"
+    result = await check(shop, f"echo error; {progress}; {link}; printf '1/2\\r2/2\\r'")
+    assert result.output == "error\n[warn] a.js\n2/2"
+
+
 async def test_the_processes_of_a_check_end_with_it(shop: Path) -> None:
     """A check that exceeds its time limit has failed."""
     left = await check(shop, "sleep 600 & echo $!")
