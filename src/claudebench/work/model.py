@@ -151,6 +151,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
         output: the end of what it printed.
         timed_out: whether it was stopped at its time limit.
         flaky_output: if it passed only at the second try, the end of what the first try printed.
+        has_tests: whether a known test runner reported at least one test, anywhere in the output.
         batch: the tasks that were checked together, if there were several. Only their combined result was checked.
         hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
     """
@@ -163,6 +164,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     flaky_output: str = ""
     batch: list[str] = []
     hooks: list[str] = []
+    has_tests: bool = False
 
     @property
     def has_failed(self) -> bool:

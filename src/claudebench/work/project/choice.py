@@ -15,13 +15,13 @@ from msgspec.structs import asdict, replace
 from claudebench.errors import SettingsError
 from claudebench.machine.project import Project, load, load_sandbox_settings, remember
 from claudebench.machine.repository import PROJECT_FILE
+from claudebench.work.check_summary import NO_TESTS
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.checks import CheckedCommit
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import list_names
 from claudebench.work.project.agent_help import AgentHelp
-from claudebench.work.project.check_output import warn_of_missing_tests
 from claudebench.work.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
 from claudebench.work.project.detection import find_project_directory
 from claudebench.work.project.folder_lock import hold_project_folder
@@ -92,9 +92,8 @@ class ProjectChoice:
             return
         remember(self.checkout.main, verified)
         if self.is_new and verified.check:
-            warning = warn_of_missing_tests(result.output)
-            if warning and not self.trial:  # a trial has shown its own warning
-                self.dialogue.show(warning)
+            if not result.has_tests and not self.trial:  # a trial has shown its own warning
+                self.dialogue.show(NO_TESTS)
             self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
             is_first_save = not self.saved or not self.saved.verified
             if is_first_save and not verified.team_digest:

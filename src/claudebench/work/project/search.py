@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from claudebench.errors import SettingsError
+from claudebench.work.check_summary import NO_TESTS
 from claudebench.work.model import list_names, quote_output
 from claudebench.work.project.agent_help import NoProposal
-from claudebench.work.project.check_output import shows_tests, warn_of_missing_tests
 from claudebench.work.project.commands import ProjectCommands
 from claudebench.work.project.detection import find_omitted_linters, propose
 from claudebench.work.project.dialogue import NextStep
@@ -48,7 +48,7 @@ class CommandTrial(NamedTuple):
     @property
     def has_passed_tests(self) -> bool:
         """Whether the check has passed, and its output shows tests."""
-        return not self.result.has_failed and shows_tests(self.result.output)
+        return not self.result.has_failed and self.result.has_tests
 
 
 class CommandSearch:
@@ -112,8 +112,8 @@ class CommandSearch:
         elif commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
             self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN))
-            if warning := warn_of_missing_tests(result.output):
-                self._dialogue.show(warning)
+            if not result.has_tests:
+                self._dialogue.show(NO_TESTS)
         return trial
 
     async def _run_with_log(self, project: Project) -> CheckResult:

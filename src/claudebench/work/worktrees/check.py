@@ -9,6 +9,7 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.work.check_summary import SummarySearch, shows_tests
 from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
 from claudebench.work.programs.process import run_program
 from claudebench.work.worktrees.plain_output import PlainOutput
@@ -48,11 +49,12 @@ async def run_shell(
     With `mount_options`, it runs in a sandbox.
     """
     plain = PlainOutput(CHECK_BYTES_MAX)
+    summary = SummarySearch()
     began_s = monotonic()
 
     def add(output: bytes) -> None:
         """Forward output, and keep its end, as plain text, for the result."""
-        plain.add(output)
+        summary.add(plain.add(output))
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
@@ -74,9 +76,11 @@ async def run_shell(
         add(f"\n[ClaudeBench: the time limit of {timeout_s:g} s was exceeded]\n".encode())
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
-    plain.finish()
+    summary.add(plain.finish())
     output = fit(plain.tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
-    return CheckResult("failed" if code else "passed", command, round(monotonic() - began_s, 1), output, timed_out)
+    seconds = round(monotonic() - began_s, 1)
+    has_tests = summary.has_found or shows_tests(output)
+    return CheckResult("failed" if code else "passed", command, seconds, output, timed_out, has_tests=has_tests)
 
 
 def reserve_port(preferred: int) -> socket.socket:

@@ -42,6 +42,15 @@ async def test_a_passing_guess_runs_once(user: ScriptedUser, backlog: Backlog) -
     assert "Warning" not in user.screen
 
 
+async def test_tests_count_anywhere_in_a_long_output(user: ScriptedUser) -> None:
+    """If a build follows them, there is no warning, and Enter uses the commands."""
+    commit_files(user.backlog.shop, {"Makefile": "test:\n\t@seq 9999; echo 3 passed; seq 99999\n"})
+    await user.start(ENTER)
+
+    assert user.saved_check == "make test"
+    assert "Warning" not in user.screen
+
+
 async def test_a_failing_guess_is_saved_only_after_a_repair(user: ScriptedUser, backlog: Backlog) -> None:
     """Until then it runs once for each start, and the failure names the step and the options."""
     commit_files(backlog.shop, {"Makefile": FAILING})

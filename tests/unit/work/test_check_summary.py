@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.work.model import CHECK_BYTES_MAX, fit
-from claudebench.work.project.check_output import shows_tests, warn_of_missing_tests
+from claudebench.work.check_summary import shows_tests
 
 SUMMARIES = [
     "== {} passed, 2 skipped in 0.31s ==",
@@ -38,8 +37,3 @@ PAIRS = [
 def test_only_a_summary_with_tests_counts(pair: tuple[str, str]) -> None:
     """Each runner's summary is recognised, unless it reports no test."""
     assert [shows_tests(output) for output in pair] == [True, False]
-
-
-def test_a_truncated_output_may_have_had_tests() -> None:
-    """The warning does not claim more than the kept output shows."""
-    assert "ran earlier" in warn_of_missing_tests(fit("built\n" * 9000, CHECK_BYTES_MAX, keep_end=True))

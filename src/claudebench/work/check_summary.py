@@ -4,10 +4,6 @@ from __future__ import annotations
 
 import re
 
-import msgspec
-
-from claudebench.work.model import CHECK_BYTES_MAX
-
 COUNT = r"\b[1-9]\d{0,8}\b"  # never 0
 TEST_SUMMARIES = (
     rf"{COUNT} (tests? )?pass(ed|ing)?\b",  # pytest, Jest, Vitest, Mocha, AVA, Bun, Cargo
@@ -24,18 +20,25 @@ TEST_SUMMARIES = (
     rf"^Tests: {COUNT}, Assertions",  # PHPUnit with skipped tests
 )
 TEST_SUMMARY = re.compile("|".join(TEST_SUMMARIES))
-CUT_FROM_BYTES = CHECK_BYTES_MAX * 0.9  # a truncated output can end up a little below the limit
+LINE_CHARACTERS_MAX = 500  # of a longer line, only the start is searched
+SEARCHED_BYTES_MAX = 16 << 20  # of one run, apart from its end
+NO_TESTS = "Warning: the check's output shows no sign of tests, so broken code may pass it."
+
+
+class SummarySearch:
+    """Searches a command's output as it arrives, until it has found a summary of tests."""
+
+    def __init__(self) -> None:
+        self.has_found = False
+        self._bytes_left = SEARCHED_BYTES_MAX
+
+    def add(self, lines: bytes) -> None:
+        """Search complete lines of plain text."""
+        if not self.has_found and self._bytes_left > 0:
+            self._bytes_left -= len(lines)
+            self.has_found = shows_tests(lines.decode(errors="replace"))
 
 
 def shows_tests(output: str) -> bool:
     """Return whether a known test runner reports at least one test in the output."""
-    return any(TEST_SUMMARY.search(line) for line in output.splitlines())
-
-
-def warn_of_missing_tests(output: str) -> str:
-    """Return a warning if a passing check's output has no sign of tests, and otherwise ''."""
-    if shows_tests(output):
-        return ""
-    if len(msgspec.json.encode(output)) >= CUT_FROM_BYTES:
-        return "Warning: the end of the check's long output shows no sign of tests. Make sure that they ran earlier."
-    return "Warning: the check's output shows no sign of tests, so broken code may pass it."
+    return any(TEST_SUMMARY.search(line[:LINE_CHARACTERS_MAX]) for line in output.splitlines())
