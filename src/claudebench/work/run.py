@@ -109,8 +109,8 @@ class WorkerReporter(StatusReporter, Protocol):
 
     failures: int
 
-    def progress(self, description: str) -> AbstractContextManager[object]:
-        """Show that a slow step runs during the block."""
+    def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
+        """Show that a slow step runs during the block. `read_step` returns what it is doing at the moment."""
 
     def waiting(self, url: str) -> None:
         """Report that the worker waits for tasks until it is stopped."""
@@ -408,8 +408,10 @@ async def _run_first_check(
     queue = runner.queue
     if plan.choice:
         queue.on_pass = plan.choice.save
+    assert plan.worktrees
+    read_step = partial(plan.worktrees.check_progress.describe, queue.screener.mask)
     try:
-        with reporter.progress(f"running {queue.project.check or 'git'}"):
+        with reporter.progress(f"running {queue.project.check or 'git'}", read_step):
             series = await runner.queues.verify(plan.choice.trial if plan.choice else None)
     except TargetFails as error:
         if plan.choice:

@@ -7,12 +7,12 @@ import re
 import shlex
 import signal
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 import pytest
 from rich.cells import cell_len
-from tests.integration.repositories import scratch_repository
+from tests.integration.repositories import commit_files, scratch_repository
 from tests.support.terminal import SEQUENCE, open_terminal
 
 from claudebench.testing import eventually
@@ -77,7 +77,8 @@ class WatchedShop:
         async with open_terminal(command, self._environment, self._top, columns=COLUMNS, rows=ROWS) as terminal:
             yield terminal
             for number in (signal.SIGINT, signal.SIGTERM):  # the second signal ends the agents and the check
-                terminal.process.send_signal(number)
+                with suppress(ProcessLookupError):
+                    terminal.process.send_signal(number)
             await eventually(lambda: terminal.process.returncode is not None)
 
     async def ask(self, command: str) -> str:
@@ -129,6 +130,30 @@ async def test_the_screen_shows_the_queue(shop: WatchedShop) -> None:
 
     assert "\x1b]" not in terminal.output
     assert SECRET[:10] not in terminal.output
+
+
+async def test_the_first_check_shows_its_step_and_output(shop: WatchedShop, tmp_path: Path) -> None:
+    """The latest line of the setup and then of the check appears, with no secret or control character."""
+    (tmp_path / "output").write_text(f"first\n{HOSTILE} {SECRET}\n")
+    setup = f"echo Resolving; until [ -e {tmp_path}/go ]; do sleep 0.05; done"
+    async with shop.work("--setup", setup, check=f"cat {tmp_path}/output; sleep 600") as terminal:
+        await wait_for_frame(terminal, "setup: Resolving")
+        (tmp_path / "go").touch()
+        await wait_for_frame(terminal, r"check: \[red\] ")
+
+    assert "\x1b]" not in terminal.output
+    assert SECRET[:10] not in terminal.output
+
+
+async def test_an_interrupted_trial_names_the_options(shop: WatchedShop, tmp_path: Path) -> None:
+    """The trial of a guess shows its output, and after Ctrl-C how to pass other commands."""
+    commit_files(tmp_path / "shop", {"Makefile": "test:\n\t@echo Collecting; sleep 600\n"})
+    async with shop.work(check="ask") as terminal:
+        await wait_for_frame(terminal, "check: Collecting")
+        terminal.process.send_signal(signal.SIGINT)
+        await terminal.has_shown("--setup CMD --check CMD")
+
+    assert "Traceback" not in terminal.output
 
 
 async def test_the_screen_fits_with_32_agents(tmp_path: Path) -> None:

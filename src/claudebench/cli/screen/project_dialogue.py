@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 import click
 
 from claudebench.cli import output
+from claudebench.cli.screen.check_timer import show_check_timer
 from claudebench.guard.secrets.redaction import mask_text
 from claudebench.work.project.dialogue import NextStep
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
     from contextlib import AbstractContextManager
 
 
@@ -31,9 +32,9 @@ class TerminalDialogue:
     def show_output(self, text: str) -> None:
         self.show(mask_text(text))
 
-    def progress(self, description: str) -> AbstractContextManager[object]:
+    def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
         if self.is_interactive:
-            return output.progress(output.format_cell(description))
+            return show_check_timer(description, read_step)
         self.show(description)
         return nullcontext()
 

@@ -8,12 +8,13 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from claudebench.cli import output
+from claudebench.cli.screen.check_timer import show_check_timer
 from claudebench.cli.screen.worker_screen import HOW_TO_ANSWER, RunningCheck, RunningTaskRow, WorkerScreen, excerpt
 from claudebench.guard.secrets.redaction import mask_text
 from claudebench.identity import member_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from contextlib import AbstractContextManager
 
     from claudebench.work.model import TaskStage
@@ -33,9 +34,9 @@ class WorkerDisplay:
         self.has_screen = not json and _can_redraw()
         self.failures = 0
 
-    def progress(self, description: str) -> AbstractContextManager[object]:
+    def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
         # Without a screen, `set_check` prints a line instead. A progress bar would divert that line to stderr.
-        return output.progress(excerpt(description)) if self.has_screen else nullcontext()
+        return show_check_timer(description, read_step) if self.has_screen else nullcontext()
 
     def waiting(self, url: str) -> None:
         if self.has_screen:

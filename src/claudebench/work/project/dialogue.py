@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from contextlib import AbstractContextManager
 
 
@@ -31,8 +31,8 @@ class ProjectDialogue(Protocol):
     def show_output(self, text: str) -> None:
         """Show text that a program has printed, with secrets masked."""
 
-    def progress(self, description: str) -> AbstractContextManager[object]:
-        """Show that a slow step runs during the block."""
+    def progress(self, description: str, read_step: Callable[[], str]) -> AbstractContextManager[object]:
+        """Show that a slow step runs during the block. `read_step` returns what it is doing at the moment."""
 
     def confirm(self, question: str, *, default: bool | None = None) -> bool:
         """Ask for a yes or no. Without a default, the answer must be explicit."""

@@ -6,6 +6,7 @@ on the same files. The check worktree is recreated for it, so nothing runs that 
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -88,8 +89,11 @@ class SandboxDiagnosis:
             return None
         if only_setup and project.check:
             project = replace(project, check="true")
-        with self._dialogue.progress("comparing outside the sandbox"):
-            return await Worktrees(self._checkout, project).run_trial(target)
+        worktrees = Worktrees(self._checkout, project)
+        await self._queue.screener.load_values()
+        read_step = partial(worktrees.check_progress.describe, self._queue.screener.mask)
+        with self._dialogue.progress("comparing outside the sandbox", read_step):
+            return await worktrees.run_trial(target)
 
     async def _is_mere_repeat(self, project: Project, target: str) -> bool:
         """Return whether a run would execute only what has passed on this machine with the same settings."""

@@ -5,6 +5,8 @@ Each candidate gets one trial run on the target. The user sees the result, and c
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -31,6 +33,7 @@ PASS_LINES_SHOWN = 6
 LOG_BYTES_MAX = 16 << 20
 NONE = "none"
 HOW_TO_CHOOSE = "Pass --setup CMD and --check CMD, or run `claudebench work` on a terminal, where an agent can help"
+HOW_TO_SKIP = "To use your own commands instead, type: claudebench work --setup CMD --check CMD"
 
 
 class CommandTrial(NamedTuple):
@@ -100,9 +103,15 @@ class CommandSearch:
     async def try_commands(self, commands: ProjectCommands) -> CommandTrial:
         """Run the commands once, and show the result. Raises `SettingsError` if they fail only in the sandbox."""
         project = msgspec.structs.replace(self._project, setup=commands.setup, check=commands.check)
-        with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}"):
-            result = await self._run_with_log(project)
+        worktrees = Worktrees(self._checkout, project)
         await self._screener.load_values()
+        read_step = partial(worktrees.check_progress.describe, self._screener.mask)
+        try:
+            with self._dialogue.progress(f"trying the commands in a fresh checkout of {project.target}", read_step):
+                result = await self._run_with_log(worktrees)
+        except asyncio.CancelledError:  # by Ctrl-C
+            self._dialogue.show(HOW_TO_SKIP)
+            raise
         result = msgspec.structs.replace(result, output=self._screener.mask(result.output))  # an agent may get it
         trial = CommandTrial(commands, result)
         if result.has_failed:
@@ -116,7 +125,7 @@ class CommandSearch:
                 self._dialogue.show(NO_TESTS)
         return trial
 
-    async def _run_with_log(self, project: Project) -> CheckResult:
+    async def _run_with_log(self, worktrees: Worktrees) -> CheckResult:
         """Run the commands, and keep their output. Its end is often a coverage table, and not the failed test."""
         self._log_path.touch(0o600)  # secrets are not masked in it
         with self._log_path.open("wb", buffering=0) as log:
@@ -125,7 +134,7 @@ class CommandSearch:
                 if log.tell() < LOG_BYTES_MAX:
                     log.write(output)
 
-            return await Worktrees(self._checkout, project).run_trial(self._commit, write)
+            return await worktrees.run_trial(self._commit, write)
 
     async def _try_guess(self, setup: str | None) -> CommandTrial | None:
         directory = self._project.directory

@@ -17,6 +17,7 @@ from claudebench.work.worktrees.tracked_files import TrackedFiles
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.work.worktrees.check_progress import CheckProgress
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
 
 CHECK_CHANGED_FILES = (
@@ -29,7 +30,9 @@ SETUP_CHANGED_FILES = (
 )
 
 
-async def check_commit(files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None]) -> CheckResult:
+async def check_commit(
+    files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None], progress: CheckProgress
+) -> CheckResult:
     """Bring the check worktree to a commit, set it up if necessary, and run the check.
 
     A setup or check that changes a tracked file has failed.
@@ -51,12 +54,12 @@ async def check_commit(files: WorktreeDirectory, commit: str, on_output: Callabl
         await files.move_to(commit, base=commit)
     tracked = TrackedFiles(files)
     if not is_ready:
-        failure = await _set_up(files, tracked, digest, included, on_output)
+        failure = await _set_up(files, tracked, digest, included, progress.begin("setup", on_output))
         if failure:
             return failure
     await asyncio.to_thread(caches.put_back)
 
-    result = await files.run(files.project.check, on_output)
+    result = await files.run(files.project.check, progress.begin("check", on_output))
     differences = await tracked.compare()
     if changed := [file.path for file in differences if file.is_modified]:
         files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have

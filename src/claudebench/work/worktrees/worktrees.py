@@ -32,6 +32,7 @@ from claudebench.work.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
 from claudebench.work.worktrees.check_output import read_check_output
+from claudebench.work.worktrees.check_progress import CheckProgress
 from claudebench.work.worktrees.check_worktree import check_commit, try_setup
 from claudebench.work.worktrees.directory import (
     CACHE_MARKERS,
@@ -550,6 +551,7 @@ class Worktrees:
         self.sandbox_caches = SandboxCaches(self._worktrees_dir)
         self.check_path = self._worktrees_dir / "check"
         self._records_dir = checkout.common_dir / RECORDS  # each worktree's lock file and `WorktreeRecord`
+        self.check_progress = CheckProgress()
         self.check_turn = asyncio.Lock()  # gives this process's series the check worktree in order of arrival
 
     def with_target(self, remote: str, target: str) -> Worktrees:
@@ -600,14 +602,14 @@ class Worktrees:
         if not self.project.check:
             return CheckResult("unchecked")
         async with self.lock_check_worktree() as files:
-            return await check_commit(files, commit, on_output)
+            return await check_commit(files, commit, on_output, self.check_progress)
 
     async def run_trial(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
         """Do the same as `run_check`, but also run a setup that comes without a check."""
         if self.project.check or not self.project.setup:
             return await self.run_check(commit, on_output)
         async with self.lock_check_worktree() as files:
-            return await try_setup(files, commit, on_output)
+            return await try_setup(files, commit, self.check_progress.begin("setup", on_output))
 
     @asynccontextmanager
     async def lock_check_worktree(self) -> AsyncIterator[WorktreeDirectory]:

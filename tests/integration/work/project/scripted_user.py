@@ -16,7 +16,7 @@ from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from tests.integration.work.backlog import Backlog
 
@@ -76,9 +76,9 @@ class ScriptedUser:
 
     show_output = show
 
-    def progress(self, description: str) -> nullcontext[str]:
+    def progress(self, description: str, read_step: Callable[[], str]) -> nullcontext[str]:
         """Show no progress."""
-        return nullcontext(description)
+        return nullcontext(f"{description} {read_step()}")
 
     def ask(self, question: str) -> str:
         """Give the next answer, or press Ctrl-D."""
