@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from claudebench.work.project.dialogue import ProjectDialogue
 
 HOW_TO_COMPARE = "To compare, run it in your own checkout."
+NO_CLUE = f"The output names nothing that the sandbox withholds. {HOW_TO_COMPARE}"
 
 
 class SandboxDiagnosis:
@@ -37,6 +38,7 @@ class SandboxDiagnosis:
         self._dialogue = dialogue
         self._passes = LocalNotes(queue.refs.state_dir / "sandbox-passes", bool)  # by the digest of the commands
         self.suspects_sandbox = False  # whether it may have caused the failure that was examined last
+        self.has_clue = False  # whether, in addition, that failure names something that the sandbox withholds
 
     def record_pass(self, project: Project) -> None:
         """Remember that a project's commands work in its sandbox, if it has one."""
@@ -56,6 +58,7 @@ class SandboxDiagnosis:
             SettingsError: the commands pass outside the sandbox.
         """
         self.suspects_sandbox = False
+        self.has_clue = False
         if not project.sandbox:
             return
         async with Worktrees(self._checkout, project).lock_check_worktree() as files:
@@ -70,7 +73,9 @@ class SandboxDiagnosis:
         outside = await self._run_outside(project, target, only_setup=step == "setup")
         if outside is None:
             self.suspects_sandbox = True
-            self._dialogue.show(f"The sandbox may be the cause. {HOW_TO_COMPARE}\n{advice}\nThen start again.")
+            self.has_clue = any(clues)
+            suspicion = f"The sandbox may be the cause. {HOW_TO_COMPARE}\n{advice}\nThen start again."
+            self._dialogue.show(suspicion if self.has_clue else NO_CLUE)
         elif outside.has_failed:
             self._dialogue.show("It also fails outside the sandbox.")
         else:

@@ -187,7 +187,7 @@ class CommandSearch:
         steps[NextStep.ASK_AGENT] = f"let {self._agent.name} find the commands of your CI (up to {self._agent.limits})"
         steps[NextStep.TYPE] = "type the commands"
         default = NextStep.USE if trial and trial.has_passed_tests else NextStep.ASK_AGENT
-        if NextStep.RETRY in steps and self._diagnosis.suspects_sandbox:
+        if NextStep.RETRY in steps and self._diagnosis.has_clue:
             default = NextStep.RETRY  # an agent would be paid to leave out what fails in the sandbox
         return self._dialogue.choose(steps, default)
 

@@ -67,11 +67,13 @@ async def find_clues(files: WorktreeDirectory, project: Project, failure: CheckR
 def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> str:
     """Return what the sandbox withholds, and the settings that would provide it."""
     dangerous = [path for path in clues.hidden if _is_dangerous(path)]
+    # Without any clue, each withheld variable is a candidate. Beside a clue, the list would only distract.
+    variables = clues.variables if any(clues) else list_withheld(os.environ, project.sandbox_variables)
     withheld = {
         "Hidden in the sandbox": [_shorten(path) for path in clues.hidden if path not in dangerous],
         "Hidden, because it gives access to your keys or your machine": list(map(_shorten, dangerous)),
         "Read-only in the sandbox": list(map(_shorten, clues.read_only)),
-        "Withheld variables": clues.variables or list_withheld(os.environ, project.sandbox_variables),
+        "Withheld variables": variables,
         "Registry credentials are withheld from": list(map(_shorten, _list_registry_files(project))),
     }
     lines = [f"{heading}: {list_names(names)}" for heading, names in withheld.items() if names]

@@ -129,6 +129,24 @@ async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog:
 
 
 @needs_sandbox
+@pytest.mark.parametrize(("script", "has_clue"), [("false", False), ("cat ~/prices", True)])
+async def test_only_a_clue_blames_the_sandbox_for_a_guess(
+    user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch, script: str, *, has_clue: bool
+) -> None:
+    """The agent's key is none, so Enter then starts the agent's search instead of the same commands."""
+    monkeypatch.setenv("ANTHROPIC_API_KEY", "swordfish")
+    (backlog.home / "prices").touch()
+    commit_files(backlog.shop, {"Makefile": f"test:\n\t{script}\n"})
+    remember_sandbox(backlog.shop, is_on=True)
+    with pytest.raises(EOFError):
+        await user.start("n", "")
+
+    assert "ANTHROPIC_API_KEY" not in user.screen
+    assert ("The sandbox may be the cause" in user.screen) is has_clue
+    assert user.screen.count("To compare, run it once") == (2 if has_clue else 1)
+
+
+@needs_sandbox
 async def test_an_earlier_pass_allows_the_comparison(user: ScriptedUser, backlog: Backlog) -> None:
     """That holds only for the files that have passed without the sandbox."""
     (backlog.home / "prices").touch()
