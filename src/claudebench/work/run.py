@@ -202,9 +202,7 @@ async def run_worker(client: AsyncClient, plan: WorkerPlan, reporter: WorkerRepo
         if programs.budgets:
             await programs.budgets.announce_own_programs(plan.programs)
         if not plan.until_empty:
-            await _report_missing_agents(loop, plan, reporter)
-            await _report_missing_sandbox(client, plan, reporter)
-            reporter.waiting(client.workspace_url)
+            await _report_waiting(programs, loop, plan, reporter)
         with reporter.show(), stopped_by_signals(loop, STOP_WITHIN_S):
             show_log()
             log.setLevel(logging.WARNING)  # the reporter already shows each task
@@ -279,6 +277,14 @@ async def _find_last_failure(client: AsyncClient) -> tuple[str, int] | None:
         return None
     task = page["tasks"][0]
     return task["id"], task["epoch"]
+
+
+async def _report_waiting(programs: ProgramRunner, loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter) -> None:
+    """Report the tasks that this worker cannot run, and that it waits for others."""
+    await _report_missing_agents(loop, plan, reporter)
+    await _report_missing_sandbox(programs.client, plan, reporter)
+    if not programs.pool.reasons:  # a paused worker waits for something else, and has reported that
+        reporter.waiting(programs.client.workspace_url)
 
 
 async def _report_missing_agents(loop: TaskLoop, plan: WorkerPlan, reporter: WorkerReporter) -> bool:

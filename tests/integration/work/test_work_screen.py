@@ -192,6 +192,15 @@ async def test_a_file_gets_each_check_and_question_once(shop: WatchedShop, tmp_p
     assert [line.split()[-1] for line in lines if "claudebench approval allow" in line] == [first_id, second_id]
 
 
+async def test_a_mistyped_check_is_not_called_waiting_for_tasks(shop: WatchedShop) -> None:
+    """The worker states that no task starts, and how to choose another check."""
+    await shop.client.call("task.create", text="Add tax")
+    async with shop.work(check="ture") as terminal:
+        await terminal.has_shown("No task starts until the check passes.* --check ask.* 1 in the backlog")
+
+    assert "waits for tasks" not in terminal.output
+
+
 async def test_the_repair_task_can_be_a_number(shop: WatchedShop) -> None:
     """`--repair 1` means t-1."""
     await shop.client.call("task.create", text="Fix the check", description="sleep 600")

@@ -112,11 +112,13 @@ class ProjectChoice:
             )
 
     def explain_failure(self) -> None:
-        """After a failure on the target, point out that new commands may themselves be the cause."""
+        """After a failure on the target, state what it means, and that new commands may themselves be the cause."""
+        self.dialogue.show("No task starts until the check passes.")
         if self.is_new:
-            options = ProjectCommands.of(self.project).options
             self.dialogue.show(
-                f"These commands have not passed yet, and may be wrong. To try them later: claudebench work {options}"
+                "These commands have never passed, so they may be wrong, and are not saved. "
+                f"To choose others, end this run and type: claudebench work --check {ASK}\n"
+                f"To use the same ones again: claudebench work {ProjectCommands.of(self.project).options}"
             )
 
 
