@@ -27,7 +27,7 @@ REQUIREMENTS = ("requirements.txt", "tests/requirements.txt", "requirements/loca
     )
 ))  # fmt: skip
 CONFIGURATION = (PYPROJECT, "setup.cfg", "tox.ini", "pytest.ini")
-MANIFESTS = ("manage.py", *CONFIGURATION, "setup.py", *REQUIREMENTS)
+MANIFESTS = ("manage.py", *CONFIGURATION, "setup.py", *REQUIREMENTS, "Pipfile")
 TEST_FOLDERS = ("test*/", "", "test*/*/", "test*/*/*/", "*/test*/", "src/*/test*/", "*/", "src/*/")
 EXTRAS_MAX = 30
 CALLS_MAX = 20
@@ -96,7 +96,7 @@ def detect_from_tests(folder: ProjectFolder) -> CommandSteps | None:
     # Without a uv.lock, `uv sync` would create one in the user's project.
     if root.has_committed("uv.lock") and which("uv"):
         return _use_uv(folder, root, test)
-    return _use_poetry(folder, test) or _use_pdm(folder, test) or _use_venv(folder, test)
+    return _use_poetry(folder, test) or _use_pdm(folder, test) or _use_pipenv(folder, test) or _use_venv(folder, test)
 
 
 def _choose_test_command(folder: ProjectFolder) -> str:
@@ -104,7 +104,7 @@ def _choose_test_command(folder: ProjectFolder) -> str:
     manifests = folder.read(*MANIFESTS)
     is_django = "django" in folder.read("manage.py").lower()  # Flask applications can have this file too
     if is_django and not re.search(r"pytest[-_]django", manifests):
-        return "python manage.py test --noinput"
+        return _choose_django_command(folder)
     uses_pytest = "pytest" in manifests or folder.find("pytest.ini", "conftest.py", "test*/conftest.py")
     tests = _find_tests(folder)
     if not tests:
@@ -114,6 +114,16 @@ def _choose_test_command(folder: ProjectFolder) -> str:
     if uses_pytest or "pytest" in text or "TestCase" not in text or "\ndef test" in text:
         return PYTEST
     return _choose_unittest_command(folder, tests[0], uses_django="django.test" in text)
+
+
+def _choose_django_command(folder: ProjectFolder) -> str:
+    """Return the command for Django's runner, with the project's settings for tests if it has some."""
+    command = "python manage.py test --noinput"
+    packages = [path.partition("/")[0] for path in folder.find("*/settings/test.py")]
+    packages = [package for package in packages if package.isidentifier()]
+    if len(packages) > 1:  # an app can have a folder `settings` too
+        packages = [package for package in packages if f"{package}.settings" in folder.read("manage.py")]
+    return f"{command} --settings={packages[0]}.settings.test" if packages else command
 
 
 def _choose_unittest_command(folder: ProjectFolder, test_file: str, *, uses_django: bool) -> str:
@@ -181,6 +191,22 @@ def _use_pdm(folder: ProjectFolder, test: str) -> CommandSteps | None:
     linters = _choose_linters(folder, _choose_dependencies(folder, groups).packages)
     setup = f"{pdm} install --check --frozen-lockfile"  # it installs all groups of the lock file
     return CommandSteps("pdm.lock", [setup], [f"{pdm} run {command}" for command in (*linters, test)])
+
+
+def _use_pipenv(folder: ProjectFolder, test: str) -> CommandSteps | None:
+    pipenv = _find_program("pipenv")
+    if not pipenv or not folder.find("Pipfile"):
+        return None
+    packages = _find_words(folder.read("Pipfile"))
+    has_pytest = any(name.startswith("pytest") for name in packages)
+    if test == PYTEST and not has_pytest:
+        return None
+    is_locked = folder.has_committed("Pipfile.lock")
+    if not is_locked and not has_pytest and folder.find(*REQUIREMENTS):  # Pipenv would resolve for minutes
+        return None
+    setup = f"{pipenv} sync --dev" if is_locked else f"{pipenv} install --dev --skip-lock"
+    check = [f"{pipenv} run {command}" for command in (*_choose_linters(folder, packages), test)]
+    return CommandSteps("Pipfile", [setup], check)
 
 
 def _find_program(name: str) -> str:

@@ -69,6 +69,21 @@ def create(parent: Path, files: dict[str, str]) -> Path:
             f"{ACTIVATE} python manage.py test --noinput",
         ),
         (
+            {"manage.py": "import django", "requirements.txt": "", "Pipfile": "", "shop/settings/test.py": ""},
+            f"{VENV} -r requirements.txt",
+            f"{ACTIVATE} python manage.py test --noinput --settings=shop.settings.test",
+        ),
+        (
+            {"manage.py": "import django", "Pipfile": "", "a;b/settings/test.py": "", "a-b/settings/test.py": ""},
+            "uv tool run pipenv install --dev --skip-lock",
+            "uv tool run pipenv run python manage.py test --noinput",
+        ),
+        (
+            {"Pipfile": "[dev-packages]\npytest = '*'", "Pipfile.lock": "", "requirements.txt": ""},
+            "uv tool run pipenv sync --dev",
+            f"uv tool run pipenv run {PYTEST}",
+        ),
+        (
             {"tox.ini": "[testenv]\ndeps=pytest\ncommands=pytest\n[testenv:lint]\ncommands=flake8"},
             f"{VENV} tox",
             f"{ACTIVATE} tox -e lint,py",
