@@ -274,9 +274,11 @@ def _listen(settings: Settings) -> socket.socket:
         else:
             name = "host"
             example = '"127.0.0.1"'
+        action = "update" if user_file().exists() else "create"
         raise SettingsError(
-            f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); choose another with "
-            f"`{name} = {example}` in {user_file()}, or with: claudebench up --{name} {example}"
+            f"cannot listen on {settings.host}:{settings.port} ({error.strerror}); to choose another, "
+            f"{action} {user_file()} with the line `{name} = {example}`, "
+            f"or type: claudebench up --detach --{name} {example}"
         ) from None
     return listener
 

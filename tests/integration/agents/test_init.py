@@ -7,8 +7,10 @@ import json
 import os
 import plistlib
 import shutil
+import socket
 import subprocess
 import sys
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -96,6 +98,20 @@ async def test_commands_keep_to_a_remembered_port(shell: Shell) -> None:
 
     assert url in (await shell("task", "list")).err
     assert f"{url}/hooks/" in (await shell(*INIT, "--dry-run")).out
+
+
+async def test_a_first_init_avoids_a_taken_port(shell: Shell, tmp_path: Path) -> None:
+    """It chooses a free one and keeps it, unless the user has configured the port."""
+    with socket.socket() as taken:
+        with suppress(OSError):  # otherwise it is taken already
+            taken.bind(("127.0.0.1", 7420))
+        refused = await shell(*INIT, CLAUDEBENCH_PORT="7420")
+        started = await shell(*INIT, CLAUDEBENCH_PORT="")
+    port = read_remembered_port(tmp_path / "data")
+
+    assert "claudebench up --detach --port 7421" in refused.err
+    assert f"port 7420 is in use, so your server has port {port}" in started.out
+    assert f":{port}/hooks/" in (tmp_path / ".claude/settings.json").read_text()
 
 
 async def test_a_start_with_several_processes_releases_its_output(shell: Shell, tmp_path: Path) -> None:

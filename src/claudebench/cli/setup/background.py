@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import socket
 import time
 from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict, cast
@@ -27,7 +28,7 @@ from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauth
 from claudebench.machine.build import RESTART, read_last_build, running_build
 from claudebench.machine.forge_tokens import environment_without_tokens
 from claudebench.machine.membership import find_membership
-from claudebench.settings import FIELDS, PREFIX, absolute, load, sources
+from claudebench.settings import DEFAULT, FIELDS, PREFIX, absolute, load, sources
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -49,6 +50,7 @@ STOP_WITHIN_S = 30.0
 URL_WITHIN_S = 60.0
 ANSWER_WITHIN_S = 2.0
 POLL_S = 0.05
+SPARE_PORTS = 100
 
 
 class Started(NamedTuple):
@@ -92,11 +94,31 @@ def start(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
         return start_locked(data_dir, options)
 
 
+def choose_spare_port(data_dir: Path) -> int:
+    """Return a free port if another program has the default one and the user has never chosen one. Otherwise 0."""
+    has_started_before = ServerStarter(data_dir).read(REMEMBERED) or DataDir(data_dir).find_holder()
+    if has_started_before or sources()["port"] != DEFAULT:
+        return 0
+    settings = load()
+    if _is_free(settings.host, settings.port) or _find_other_server():  # that is the user's, with other options
+        return 0
+    spare_ports = range(settings.port + 1, settings.port + 1 + SPARE_PORTS)
+    return next((port for port in spare_ports if _is_free(settings.host, port)), 0)
+
+
+def _is_free(host: str, port: int) -> bool:
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError:
+        return False
+    return True
+
+
 def start_locked(data_dir: Path, options: Mapping[str, str] | None = None) -> Started:
     """Start the server unless it is running, and return when it is ready. The caller holds `ServerStarter.lock`.
 
-    It also saves the settings and enables automatic starts. `options` are as for `start`; only `up --detach` passes
-    them.
+    It also saves the settings and enables automatic starts. `options` are as for `start`; only `up --detach` and a
+    first `init` pass them.
     """
     directory = DataDir(data_dir)
     starter = ServerStarter(directory.path)

@@ -222,7 +222,10 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
         is_elsewhere = options.server or options.scope == "managed"
         # An update is pending if the local server is from before the installed version.
         is_update = not is_elsewhere and bool(describe_old_server(data_dir))
-        server = None if is_elsewhere else _start_server(data_dir, is_update=is_update)
+        # Existing hooks, a repository's hooks and the login service all expect the configured port.
+        may_move = options.scope == "user" and not options.service and not backups.find_installed(files)
+        spare_port = background.choose_spare_port(data_dir) if may_move and not is_elsewhere else 0
+        server = None if is_elsewhere else _start_server(data_dir, spare_port, is_update=is_update)
         # The link holds the URL and credentials that go into the agents' settings.
         link = _server_link(options, server.url if server else DEFAULT_URL)
         if server and options.scope == "user":
@@ -237,6 +240,8 @@ def _set_up(options: InitOptions, agents: list[Agent], home: Path, data_dir: Pat
     if server:
         # Cache the MCP tool list, so that an agent finds the tools even if the server is down when it starts.
         remember_tools(server.url)
+    if spare_port:
+        notes.append(f"port {load().port} is in use, so your server has port {spare_port}, also at later starts")
     if is_update:
         notes.append("server restarted after the update")
     setup = Setup(agents, server, changes, notes, failures)
@@ -270,10 +275,11 @@ def _shell_variables(link: ServerLink) -> str:
     return f"export CLAUDEBENCH_URL={shlex.quote(link.url)}{token}"
 
 
-def _start_server(data_dir: Path, *, is_update: bool) -> background.Started:
+def _start_server(data_dir: Path, spare_port: int, *, is_update: bool) -> background.Started:
     """Start the user's server, or with `is_update` replace the running one, which has an older build."""
+    options = {"port": str(spare_port)} if spare_port else None
     try:
-        return restart.restart_server(data_dir) if is_update else background.start(data_dir)
+        return restart.restart_server(data_dir) if is_update else background.start(data_dir, options)
     except Exit:  # the server has printed why
         output.print_note("no settings were changed; correct this, then run this command again")
         raise
