@@ -199,3 +199,13 @@ async def test_a_ready_task_names_what_keeps_workers_from_it(
 
     assert (found.status, found.reason, found.explanation) == ("pending", reason, explanation)
     assert str(found.next_step or "").startswith(next_step)
+
+
+async def test_a_task_behind_a_busy_worker_suggests_more_agents(ledger: Ledger) -> None:
+    """The next step has `--agents`."""
+    n = await ledger.create()
+    await no_capacity(ledger)
+
+    found = await why(ledger, n)
+
+    assert (found.reason, found.next_step) == ("capacity", "claudebench work --agents 2")

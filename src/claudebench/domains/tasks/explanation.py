@@ -314,14 +314,20 @@ def _explain_workers(_: str, facts: TaskReason) -> Explanation:
             _start_worker_command(facts),
         )
     if facts.reason == "capacity":
-        return Explanation(
-            f"The workers that can take it have reached their capacity: {names}.{before}", _start_worker_command(facts)
-        )
+        return _explain_capacity(f"The workers that can take it have reached their capacity: {names}.{before}", facts)
     if facts.reason == "worker_paused":
         return Explanation(f"{facts.instances[0]} takes no tasks: {facts.pause.rstrip('.')}.", "claudebench resume")
     if facts.reason == "session":
         return Explanation(f"{names} can take it, but {ASK_AGENT}.{before}", _start_worker_command(facts))
     return Explanation(f"{names} can take it, but{before}" if before else f"{names} can take it now.")
+
+
+def _explain_capacity(cause: str, facts: TaskReason) -> Explanation:
+    """Explain that a task only waits for a busy worker, and how `work` runs more tasks at once."""
+    command = _start_worker_command(facts)
+    if command.split()[:2] != START_WORKER.split():  # another kind of worker, which has other options
+        return Explanation(cause, command)
+    return Explanation(f"{cause} It starts when one is free, or sooner with more agents.", f"{command} --agents 2")
 
 
 def _explain_leader(_: str, facts: TaskReason) -> Explanation:
