@@ -190,7 +190,7 @@ async def test_the_command_reports_what_it_did(shared: Server, tmp_path: Path) -
     await run_command(tmp_path, "task", "cancel", "t-1", *options)
     second = await run_command(tmp_path, "task", "import", "-", *options, given=BACKLOG.encode())
 
-    assert (first.code, first.out) == (0, "3 tasks; 1 waits for others\n")
+    assert (first.code, first.out) == (0, "3 tasks: t-1 to t-3; 1 waits for others\n")
     assert "no checkbox, so not a task: line 21" in first.err
     assert second.out == "0 tasks; 3 imported before and left unchanged\n"
     assert "line 6: t-1 is cancelled" in second.err

@@ -91,6 +91,11 @@ class FileOrUrl(click.File):
         return value if is_url else super().convert(value, param, ctx)
 
 
+def _describe_ids(task_ids: list[str]) -> str:
+    """Return the ids of tasks that were created together, and so have consecutive numbers: `t-2 to t-4`."""
+    return task_ids[0] if len(task_ids) == 1 else f"{task_ids[0]} to {task_ids[-1]}"
+
+
 @click.command("import", epilog=example("claudebench task import todo.md"))
 @click.argument(
     "file", type=FileOrUrl(encoding="utf-8", errors="replace"), help="A Markdown file, - for stdin, or an issue's URL."
@@ -115,8 +120,11 @@ def import_list(client: TerminalClient, file: IO[str] | str, as_json: bool) -> N
         return
     states = [list_item["state"] for list_item in answer["items"]]
     waiting = states.count("waiting")
-    new = states.count("new") + waiting
+    new_ids = [list_item["id"] for list_item in answer["items"] if list_item["state"] in ("new", "waiting")]
+    new = len(new_ids)
     text = count_noun(new, "task")
+    if new_ids:
+        text += f": {_describe_ids(new_ids)}"
     if waiting:
         text += f"; {waiting} {'waits' if waiting == 1 else 'wait'} for others"
     if new < len(states):
