@@ -10,15 +10,20 @@ from __future__ import annotations
 
 import re
 import textwrap
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import CHANGE_ID_LENGTH
-from claudebench.work.model import SUMMARY_BYTES_MAX, fit
+from claudebench.work.model import MESSAGES_BYTES_MAX, SUMMARY_BYTES_MAX, fit
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 LINE_LENGTH = 72
 FULL_LINE_LENGTH = 60  # a shorter line was broken on purpose, so the next one is not joined to it
 SUBJECT_LENGTH_MAX = 120  # a longer first line is prose
 FOLLOW_UP = " (follow-up)"
+NEXT_MESSAGE = "\n\n[The next commit of this change:]\n\n"
+MESSAGE_CUT = "\n[The rest of this message is cut off]"
 REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"
 TASK_TRAILER = re.compile(rf"(?P<task>t-[0-9]{{1,18}}) \({REVISION}\)")
 """The value of our `Task` trailer."""
@@ -191,12 +196,22 @@ def without_task_trailer(message: str) -> str:
 
 
 def read_summary(message: str, title: str) -> str:
-    """Return a commit's message for review. The subject is left out if it only repeats the change's title."""
+    """Return a commit's message as a task's summary. The subject is left out if it only repeats the task's title."""
     summary = without_task_trailer(message)
     subject, _, body = summary.partition("\n")
     if subject.removesuffix(FOLLOW_UP) in {title, _subject_for(title)}:
         summary = body.strip()
     return fit(summary, SUMMARY_BYTES_MAX)
+
+
+def join_messages(messages: Sequence[str]) -> str:
+    """Return the messages of a change's commits for review. Each is verbatim, unless it is marked as cut off."""
+    bytes_max = MESSAGES_BYTES_MAX // len(messages)  # a long message must not hide the next one
+    shown = []
+    for message in messages:
+        start = fit(message, bytes_max)
+        shown.append(start if len(start) >= len(message) else start + MESSAGE_CUT)
+    return NEXT_MESSAGE.join(shown)
 
 
 def _sanitise(text: str) -> str:

@@ -27,6 +27,7 @@ FOLLOW_UP_HEADING = "Follow-up commit, which corrects the diff above:"
 DIFF_BYTES_MAX = 900_000  # with the other details, this fits into one request of 1 MiB
 CHECK_BYTES_MAX = 8_000
 SUMMARY_BYTES_MAX = 8_000
+MESSAGES_BYTES_MAX = 18_000  # two full summaries, wrapped and with their trailers
 FILES_BYTES_MAX = 12_000
 REASON_BYTES_MAX = 1_000
 SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
@@ -200,6 +201,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
         files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
         warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.
         summary: what the agent wrote about its work.
+        message: the verbatim message of each commit of a landed change; '' for work that has not landed.
         agent: the name of the program that made it, such as `claude:haiku`. After a takeover, it names the user too.
         patch_digest: identifies the patches of a landed change's commits, including what `diff` does not show.
     """
@@ -213,6 +215,7 @@ class CodeChange(msgspec.Struct, rename="camel", kw_only=True, omit_defaults=Tru
     warnings: list[str] = []
     check: CheckResult = CheckResult("unchecked")
     summary: str = ""
+    message: str = ""
     agent: str = ""
     patch_digest: str = ""
 

@@ -212,3 +212,12 @@ async def test_the_work_of_a_session_is_shown_for_a_day() -> None:
     groups = [read_item(task | {"completedAt": f"{year}-01-01T00:00:00Z"}).group for year in (2020, 2999)]
 
     assert groups == ["", "session"]
+
+
+async def test_the_commit_message_is_verbatim(reviewer: Reviewer) -> None:
+    """A record of an earlier version has only a summary, which does not pass for the message."""
+    await add_landed(reviewer.client, "Add it", sample_change(summary="Done.", message="Add it\n\nDone."))
+    await add_landed(reviewer.client, "Fix it", sample_change(summary="Fixed."))
+
+    assert '<dt>Commit message</dt><dd class="lines">Add it\n\nDone.</dd>' in await reviewer.review("?id=t-1")
+    assert '<dt>Summary</dt><dd class="lines">Fixed.</dd>' in await reviewer.review("?id=t-2")

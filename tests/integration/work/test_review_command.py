@@ -8,6 +8,7 @@ import os
 import pty
 import sys
 from dataclasses import dataclass
+from textwrap import indent
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
@@ -84,6 +85,18 @@ async def morning(shared: Server, tmp_path: Path) -> AsyncIterator[Morning]:
     variables["XDG_CONFIG_HOME"] = str(tmp_path / "config")
     async with shared.client(workspace=workspace) as client:
         yield Morning(top, client, variables)
+
+
+async def test_review_shows_the_commit_message_verbatim(morning: Morning) -> None:
+    """That includes a subject which was taken from the task's text. The task's summary does not repeat it."""
+    await morning.work("touch a; echo 'Added a file.'")
+    message = git(morning.top, "log", "-1", "--format=%B", LANDED)
+    assert message.startswith("touch a; echo 'Added a file.'\n\nAdded a file.\n\nTask: t-1 (")
+
+    for argument in ("t-1", "--diff"):
+        assert indent(message, "    ", lambda _: True) in (await morning.review(argument)).out
+    assert (await morning.client.call("change.get", id="t-1"))["details"]["message"] == message
+    assert (await morning.client.call("task.get", id="t-1"))["result"]["summary"] == "Added a file."
 
 
 async def test_the_owner_reads_all_and_merges_it(morning: Morning) -> None:

@@ -10,6 +10,7 @@ from claudebench.work.commit_message import (
     CommitStyle,
     default_message,
     find_message,
+    join_messages,
     mark_follow_up,
     without_task_trailer,
     write_message,
@@ -133,3 +134,11 @@ def test_a_body_has_no_chat(written: str, body: str | None) -> None:
 def test_the_first_releases_trailers_are_removed() -> None:
     """A restored change does not carry the result of an old check."""
     assert without_task_trailer("Add it\n\nTask: t-1\nTask-Check: passed make\nTask-Rejected: t-1") == "Add it"
+
+
+def test_a_long_message_does_not_hide_the_next() -> None:
+    """Review shows the message of each commit of a change, and marks a cut."""
+    shown = join_messages(["Add it\n\n" + "word " * 10_000, MESSAGE])
+
+    assert shown.startswith("Add it\n\nword")
+    assert shown.endswith(f"is cut off]\n\n[The next commit of this change:]\n\n{MESSAGE}")

@@ -140,7 +140,7 @@ def _suggest_commands(overview: ReviewOverview, workspace: str) -> Iterator[Line
 
 
 def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[Line]:
-    """Yield what precedes a task's diff: its title, warnings, summary and check output.
+    """Yield what precedes a task's diff: its title, warnings, commit message or summary, and check output.
 
     Each line's kind only selects its colour, so prose borrows the kinds of diff lines, such as `same` and `hunk`.
     """
@@ -158,7 +158,7 @@ def _describe_change(item: ReviewItem, *, with_passed_output: bool) -> Iterator[
         yield "warning", f"! {output.format_cell(warning)}"
     for note in [*item.notes, *item.check_notes]:
         yield "same", f"       {shorten(note)}"
-    paragraphs = [item.detail, change.summary, item.mask_note]
+    paragraphs = [item.detail, change.message or change.summary, item.mask_note]
     if item.worktree:
         paragraphs.append(f"Work is kept in {item.worktree}")
     for paragraph in dict.fromkeys(paragraphs):  # the detail often repeats the summary

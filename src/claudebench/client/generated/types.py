@@ -504,9 +504,10 @@ class CodeChange(ApiType, kw_only=True):
 
     Args:     files: the first of the `file_count` changed files. `added` and `deleted` count the lines of all.
     warnings: one sentence for each kind of risk, such as removed tests or changed hooks, with its files.     summary:
-    what the agent wrote about its work.     agent: the name of the program that made it, such as `claude:haiku`. After
-    a takeover, it names the user too.     patch_digest: identifies the patches of a landed change's commits, including
-    what `diff` does not show.
+    what the agent wrote about its work.     message: the verbatim message of each commit of a landed change; '' for
+    work that has not landed.     agent: the name of the program that made it, such as `claude:haiku`. After a takeover,
+    it names the user too.     patch_digest: identifies the patches of a landed change's commits, including what `diff`
+    does not show.
     """
 
     files: list[FileChange] = []
@@ -518,6 +519,7 @@ class CodeChange(ApiType, kw_only=True):
     warnings: list[str] = []
     check: CheckResult | None = None
     summary: str = ""
+    message: str = ""
     agent: str = ""
     patch_digest: str = ""
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ChangeOutcome, ChangeState
-from claudebench.work.commit_message import CommitStyle, read_summary
+from claudebench.work.commit_message import CommitStyle, join_messages, read_summary
 from claudebench.work.git import Git
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
@@ -352,10 +352,11 @@ class MergeQueue:
         return self._style
 
     async def describe(self, change: SeriesChange, diff_bytes_max: int = DIFF_BYTES_MAX) -> CodeChange:
-        """Return a change's files, diff and summary, as its commits have them."""
+        """Return a change's files, diff, summary and messages, as its commits have them."""
         ranges = [(commit.parent, commit.id) for commit in change.commits]
         details = await describe_change(self.git, self.project, ranges, diff_bytes_max)
         details.summary = read_summary(change.commits[-1].message, change.record.title or change.commits[0].subject)
+        details.message = join_messages([commit.message for commit in change.commits])
         return details
 
     async def describe_for_record(self, change: SeriesChange) -> CodeChange:

@@ -203,8 +203,8 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
 
     @property
     def mask_note(self) -> str:
-        """A sentence for a change whose summary or diff may differ from its commit; otherwise ''."""
-        if self.change and MASKED.search(f"{self.change.summary}\n{self.change.diff}"):
+        """A sentence for a change whose message or diff may differ from its commit; otherwise ''."""
+        if self.change and MASKED.search(f"{self.change.message or self.change.summary}\n{self.change.diff}"):
             return "*** may hide text that looks like a secret. If so, the commit still has that text."
         return ""
 
