@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
+import psutil
 import pytest
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
@@ -114,6 +115,22 @@ async def test_a_drop_reaches_a_change_that_has_not_landed(backlog: Backlog) -> 
     for task_id in ("t-1", "t-2", "t-3"):
         branch = (await backlog.get(task_id))["metadata"]["worktree"]["branch"]
         assert git(backlog.shop, "show", f"{branch}:{task_id}.draft") == task_id
+
+
+@pytest.mark.parametrize("first_try", ["true", "if [ -e slow ] && mkdir ~/failed; then exit 1; fi"])
+async def test_a_drop_ends_the_running_check(backlog: Backlog, first_try: str) -> None:
+    """Whether it is the first try or the second, its processes end, and the next change does not wait for it."""
+    await backlog.add("touch slow")
+    await backlog.add("wait_until [ -e ~/checking ]; touch wanted")
+
+    async with backlog.working("--agents", "2", check=f"{first_try}; {HELD_CHECK}"):
+        await backlog.wait_for_state("t-2", "queued")
+        check_pid = int(await eventually((backlog.home / "checking").read_text))
+        await backlog.decide("change.drop", "t-1")
+        await backlog.wait_for_state("t-2", "landed")
+        assert not psutil.pid_exists(check_pid)
+
+    assert backlog.files == ["list", "wanted"]
 
 
 async def test_the_dependant_of_a_dropped_change_is_reported_as_waiting(backlog: Backlog) -> None:

@@ -27,6 +27,7 @@ from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
 from claudebench.work.merging.three_way import find_markers
 from claudebench.work.model import CheckResult, TaskStage, list_names
+from claudebench.work.worktrees.check import CheckAborted
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
@@ -136,7 +137,11 @@ class QueueEntry:
 
 
 class BatchLander:
-    """The waiting changes of one worker. They land in the background, so a check outlives a cancelled task."""
+    """The waiting changes of one worker.
+
+    They land in the background, so a cancelled task interrupts neither a push nor the wait of its batchmates. It only
+    aborts a check that includes its revision. The others then get a new check.
+    """
 
     def __init__(self, queue: MergeQueue, agents: int = 1) -> None:
         self.queue = queue
@@ -207,7 +212,8 @@ class BatchLander:
                 await self._has_work.wait()
                 continue
             try:
-                with suppress(Stale):  # someone else has moved the branch, so start again from there
+                # Someone else has moved the branch, or a submitter has stopped waiting, so start again.
+                with suppress(Stale, CheckAborted):
                     async with self.queue.take_turn() as view:
                         await self._take_step(view)
             except Exception as error:  # noqa: BLE001 - the submitters handle it, and must not wait for ever
@@ -286,7 +292,8 @@ class BatchLander:
         if any(entry.verdict.done() for entry in self._batch):  # its task was taken back, so this tree cannot land
             return
         task_ids = [entry.submission.task_id for entry in self._batch]
-        check = await queue.checks.try_once(commits[-1].id, list_names(task_ids))
+        verdicts = [entry.verdict for entry in self._batch]
+        check = await queue.checks.try_once(commits[-1].id, list_names(task_ids), abort_on=verdicts)
         if check.has_failed:
             await self._note_failure(view, commits[-1].id, check)
             return
@@ -464,10 +471,11 @@ class BatchLander:
         # The second try is on the agent's own files. That also tells a bug from a clash with newer work.
         passes_alone = False
         if has_newer_work and not check.timed_out:
-            alone = await checks.try_once(entry.submission.snapshot.commit, f"{task_id} without newer work")
+            own_commit = entry.submission.snapshot.commit
+            alone = await checks.try_once(own_commit, f"{task_id} without newer work", abort_on=[entry.verdict])
             passes_alone = not alone.has_failed
         if passes_alone or not has_newer_work:
-            check = await checks.decide(failure.commit, task_id)
+            check = await checks.decide(failure.commit, task_id, abort_on=[entry.verdict])
         if not check.has_failed:
             entry.flaky_output = check.flaky_output
         elif passes_alone:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -14,7 +14,8 @@ from claudebench.work.model import CheckResult, fit
 from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from asyncio import Future
+    from collections.abc import Callable, Collection
     from pathlib import Path
 
     from claudebench.work.merge_queue.replay import Replayer
@@ -37,6 +38,7 @@ class TreeChecker:
     """Runs the check on commits, and keeps the results by tree.
 
     `on_check` receives a description of each check that starts, and '' when it has ended.
+    Once a future of `abort_on` is done, a running check raises `CheckAborted`, and no result is kept.
     """
 
     def __init__(
@@ -73,21 +75,21 @@ class TreeChecker:
         failures = self._failures.get(await self.digest(commit))
         return failures[-1] if failures else None
 
-    async def try_once(self, commit: str, description: str) -> CheckResult:
+    async def try_once(self, commit: str, description: str, abort_on: Collection[Future[Any]] = ()) -> CheckResult:
         """Run the check once, unless the tree has passed before."""
         if result := await self.find_pass(commit):
             return result
         async with self._worktrees.check_turn:  # another series may be checking the same tree
-            return await self.find_pass(commit) or await self._run(commit, description)
+            return await self.find_pass(commit) or await self._run(commit, description, abort_on)
 
-    async def decide(self, commit: str, description: str) -> CheckResult:
+    async def decide(self, commit: str, description: str, abort_on: Collection[Future[Any]] = ()) -> CheckResult:
         """Run the check until the tree has passed once or failed twice. A timeout is never repeated."""
         digest = await self.digest(commit)
         while True:
             failures = self._failures.get(digest)
             if failures and (len(failures) >= TRIES or failures[-1].timed_out):
                 return failures[-1]
-            result = await self.try_once(commit, f"{description}, second try" if failures else description)
+            result = await self.try_once(commit, f"{description}, second try" if failures else description, abort_on)
             if not result.has_failed:
                 return result
 
@@ -106,12 +108,12 @@ class TreeChecker:
         """Give all trees two new tries. Call this when their failures have been acted on."""
         self._failures.clear()
 
-    async def _run(self, commit: str, description: str) -> CheckResult:
+    async def _run(self, commit: str, description: str, abort_on: Collection[Future[Any]] = ()) -> CheckResult:
         if not self._worktrees.project.sandbox and load_sandbox_settings(self._worktrees.checkout.main).sandbox:
             raise MergeQueuePaused(SANDBOX_SWITCHED_ON)  # the commit can have the work of a sandboxed agent
         self._on_check(description)
         try:
-            result = await self._worktrees.run_check(commit)
+            result = await self._worktrees.run_check(commit, abort_on=abort_on)
         except SandboxNotStarted as error:
             raise MergeQueuePaused(f"The check did not run, because {error}") from None
         finally:

@@ -34,6 +34,10 @@ class SetupFailed(Exception):
         self.timed_out = timed_out
 
 
+class CheckAborted(Exception):
+    """The check was ended early, because nobody needs its result. It has neither passed nor failed."""
+
+
 async def run_shell(
     command: str,
     environment: Mapping[str, str],

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from claudebench.work.files import erase
 from claudebench.work.git import GitError
 from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
-from claudebench.work.worktrees.check import SetupFailed
+from claudebench.work.worktrees.check import CheckAborted, SetupFailed
 from claudebench.work.worktrees.check_output import record_check_output
 from claudebench.work.worktrees.tracked_files import TrackedFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from claudebench.work.worktrees.check_progress import CheckProgress
     from claudebench.work.worktrees.directory import ListedFile, WorktreeDirectory
@@ -31,11 +31,19 @@ SETUP_CHANGED_FILES = (
 
 
 async def check_commit(
-    files: WorktreeDirectory, commit: str, on_output: Callable[[bytes], None], progress: CheckProgress
+    files: WorktreeDirectory,
+    commit: str,
+    on_output: Callable[[bytes], None],
+    progress: CheckProgress,
+    abort_on: Collection[asyncio.Future[Any]] = (),
 ) -> CheckResult:
     """Bring the check worktree to a commit, set it up if necessary, and run the check.
 
     A setup or check that changes a tracked file has failed.
+
+    Raises:
+        CheckAborted: a future of `abort_on` was done before the check had ended. Only the check's command is aborted:
+            the next check needs the setup too, and a cancelled step would leave a thread that changes its files.
     """
     included = await files.checkout.included_files()
     digest = await files.setup_digest(commit, included)
@@ -59,10 +67,14 @@ async def check_commit(
             return failure
     await asyncio.to_thread(caches.put_back)
 
-    result = await files.run(files.project.check, progress.begin("check", on_output))
+    result = await _run_unless_aborted(files, progress.begin("check", on_output), abort_on)
     differences = await tracked.compare()
-    if changed := [file.path for file in differences if file.is_modified]:
+    changed = [file.path for file in differences if file.is_modified]
+    if changed:
         files.save(setup="")  # it may have installed packages for a lock file that the next commit does not have
+    if not result:
+        raise CheckAborted
+    if changed:
         return result if result.has_failed else await tracked.fail(result, changed, CHECK_CHANGED_FILES)
     if not result.has_failed:
         await record_check_output(files, [file.path for file in differences])
@@ -82,6 +94,22 @@ async def try_setup(files: WorktreeDirectory, commit: str, on_output: Callable[[
 
 def _describe_failure(error: SetupFailed) -> CheckResult:
     return CheckResult("failed", error.command, output=error.output, timed_out=error.timed_out)
+
+
+async def _run_unless_aborted(
+    files: WorktreeDirectory, on_output: Callable[[bytes], None], abort_on: Collection[asyncio.Future[Any]]
+) -> CheckResult | None:
+    """Run the check's command. If it is aborted, return None once all its processes have ended."""
+    if any(future.done() for future in abort_on):
+        return None
+    running = asyncio.create_task(files.run(files.project.check, on_output))
+    try:
+        await asyncio.wait([running, *abort_on], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        running.cancel()
+        # Unlike a plain `await`, this raises only if the caller is cancelled. It passes that on, and still waits.
+        await asyncio.gather(running, return_exceptions=True)
+    return None if running.cancelled() else running.result()
 
 
 async def _set_up(

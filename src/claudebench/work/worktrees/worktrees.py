@@ -48,7 +48,7 @@ from claudebench.work.worktrees.leftovers import find_leftovers, trim
 from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 
     from claudebench.machine.project import Project
     from claudebench.work.worktrees.checkout import Checkout
@@ -597,12 +597,22 @@ class Worktrees:
                             await worktree.close()
                 return
 
-    async def run_check(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
-        """Run the check on a commit, in the check worktree. This waits for other checks of the repository."""
+    async def run_check(
+        self,
+        commit: str,
+        on_output: Callable[[bytes], None] = lambda _: None,
+        *,
+        abort_on: Collection[asyncio.Future[Any]] = (),
+    ) -> CheckResult:
+        """Run the check on a commit, in the check worktree. This waits for other checks of the repository.
+
+        Raises:
+            CheckAborted: a future of `abort_on` was done before the check had ended.
+        """
         if not self.project.check:
             return CheckResult("unchecked")
         async with self.lock_check_worktree() as files:
-            return await check_commit(files, commit, on_output, self.check_progress)
+            return await check_commit(files, commit, on_output, self.check_progress, abort_on)
 
     async def run_trial(self, commit: str, on_output: Callable[[bytes], None] = lambda _: None) -> CheckResult:
         """Do the same as `run_check`, but also run a setup that comes without a check."""

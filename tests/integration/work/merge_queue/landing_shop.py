@@ -30,10 +30,11 @@ from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import queue_up
 from claudebench.work.merge_queue.target import MergeProposal, MergeResult, merge, propose_merge, view_from_local_target
 from claudebench.work.model import LANDED, CheckResult, Snapshot, TaskStage
+from claudebench.work.worktrees.check import CheckAborted
 from claudebench.work.worktrees.checkout import Checkout, open_checkout
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
     from pathlib import Path
 
     from claudebench.client.async_client import AsyncClient
@@ -103,13 +104,15 @@ class Shop:
         """Log a message for the user."""
         self.announcements.append(f"{event}: {text}")
 
-    async def run_check(self, commit: str) -> CheckResult:
+    async def run_check(self, commit: str, *, abort_on: Collection[asyncio.Future[Any]] = ()) -> CheckResult:
         """Check a commit by the rules at the top of this module."""
         self.checked_commits.append(commit)
         if self.during_checks:
             result = self.during_checks.pop(0)()
             if inspect.isawaitable(result):
                 await result
+        if any(future.done() for future in abort_on):
+            raise CheckAborted
         if self.flaky_failures:
             self.flaky_failures -= 1
             return CheckResult("failed", self.project.check, output="a flake")

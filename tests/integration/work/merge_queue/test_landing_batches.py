@@ -51,13 +51,13 @@ async def test_a_cancelled_member(shop: Shop) -> None:
     assert (shop.checks[1:], shop.new_files()) == (["t-1 and t-3"], ["a", "c"])
 
 
-async def test_a_check_outlives_its_submitter(shop: Shop) -> None:
-    """A job that stops waiting does not interrupt the check of its batch."""
-    first, second = await shop.enqueue(*await shop.write_each("a", "b"))
+async def test_a_batch_outlives_a_submitter(shop: Shop) -> None:
+    """A job that stops waiting aborts the check, which is no failure: the others are checked together, and land."""
+    first, second, third = await shop.enqueue(*await shop.write_each("a", "b", "c"))
     shop.during_checks.append(first.cancel)
     async with shop.lander.running():
-        assert (await second).kind == "landed"
-    assert shop.checks == ["t-1 and t-2"]
+        assert ((await second).kind, (await third).kind) == ("landed", "landed")
+    assert (shop.checks[1:], shop.new_files()) == (["t-2 and t-3"], ["b", "c"])
 
 
 @pytest.mark.parametrize(("file", "kinds"), [("red", ["check failed", "landed"]), ("fine", ["landed", "conflict"])])
