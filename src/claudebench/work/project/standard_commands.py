@@ -12,6 +12,8 @@ from shutil import which
 from claudebench.work.project.folder import CommandSteps, ProjectFolder
 
 CMAKE_BUILD = "build/check"
+# Without CCACHE_NODIRECT, ccache overlooks a new header that hides another one of the same name.
+USE_CCACHE = "export CMAKE_C_COMPILER_LAUNCHER=ccache CMAKE_CXX_COMPILER_LAUNCHER=ccache CCACHE_NODIRECT=1"
 CMAKE_TESTS = re.compile(r"enable_testing|include ?\( ?CTest|add_test", re.IGNORECASE)
 CMAKE_TEST_OPTION = re.compile(
     r"option ?\(\s*((?:[a-z0-9]{1,30}_)?(?:BUILD_?|ENABLE_|WITH_)?(?:UNIT_?)?TEST(?:S|ING)?)\s",
@@ -156,6 +158,9 @@ def detect_cmake(folder: ProjectFolder) -> CommandSteps | None:
         f"cmake --build {CMAKE_BUILD} -j 4",
         f"ctest --test-dir {CMAKE_BUILD} --output-on-failure --no-tests=error",
     ]
+    # No check keeps the build folder, whose cached options and old programs could let a broken commit pass.
+    if which("ccache"):
+        check.insert(0, USE_CCACHE)
     return CommandSteps("CMakeLists.txt", [], check)
 
 

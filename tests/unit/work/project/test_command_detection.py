@@ -168,6 +168,16 @@ def test_cmake_is_preferred_to_make(tmp_path: Path) -> None:
     assert check.endswith("--no-tests=error")
 
 
+def test_cmake_uses_an_installed_ccache(tmp_path: Path) -> None:
+    """The build folder is new for each check, so only a compiler cache can save time."""
+    top = create(tmp_path, {"CMakeLists.txt": "enable_testing()"})
+    assert "ccache" not in propose(top).check
+
+    (tmp_path / "ccache").touch(mode=0o755)
+
+    assert propose(top).check.startswith("export CMAKE_C_COMPILER_LAUNCHER=ccache ")
+
+
 @for_each_row(
     ("installed", "files", "linters"),
     [
