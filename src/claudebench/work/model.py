@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
@@ -34,6 +35,11 @@ SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 
 NAMES_SHOWN = 5
 OUTPUT_LINES_SHOWN = 15
+FAILURE_LINES_SHOWN = 15
+FAILURE_SIGN = re.compile(
+    r"\bnot ok\b|\bFAIL(ED|URE)?\b|\*\*\*Failed|(Error|ERROR|\berror)( [A-Z]+\d+|\[\w+\])?:|[✗✘✕✖]"
+)
+HARMLESS_LINE = re.compile(r"^\s*(ok|PASS(ED)?|[✓✔])\s|# TODO\b")  # a passing test, or an expected failure in TAP
 
 
 class TaskStage(StrEnum):
@@ -149,7 +155,7 @@ class CheckResult(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tru
     """A run of the check.
 
     Args:
-        output: the end of what it printed.
+        output: the end of what it printed. After a failure, earlier lines that look like failures precede it.
         timed_out: whether it was stopped at its time limit.
         flaky_output: if it passed only at the second try, the end of what the first try printed.
         has_tests: whether a known test runner reported at least one test, anywhere in the output.
@@ -234,9 +240,24 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
     return text
 
 
-def quote_output(heading: str, output: str, lines_max: int = OUTPUT_LINES_SHOWN) -> str:
-    """Return a heading and the last lines of a program's output. A prefix keeps them from imitating our messages."""
-    lines = [f"  | {line}" for line in output.splitlines()[-lines_max:]]
+def looks_like_failure(line: str) -> bool:
+    """Return whether a line of a program's output seems to report a failed test or an error."""
+    return bool(FAILURE_SIGN.search(line)) and not HARMLESS_LINE.search(line)
+
+
+def excerpt_output(output: str, lines_max: int = OUTPUT_LINES_SHOWN, failures_max: int = FAILURE_LINES_SHOWN) -> str:
+    """Return the last lines of a program's output, below the first earlier lines that look like failures."""
+    lines = output.splitlines()
+    failures = list(filter(looks_like_failure, lines[:-lines_max]))[:failures_max]
+    gap = ["..."] if failures else []
+    return "\n".join([*failures, *gap, *lines[-lines_max:]])
+
+
+def quote_output(
+    heading: str, output: str, lines_max: int = OUTPUT_LINES_SHOWN, failures_max: int = FAILURE_LINES_SHOWN
+) -> str:
+    """Return a heading and an excerpt of a program's output. A prefix keeps its lines from imitating our messages."""
+    lines = [f"  | {line}" for line in excerpt_output(output, lines_max, failures_max).splitlines()]
     return "\n".join([heading, *lines])
 
 

@@ -13,7 +13,7 @@ from claudebench.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs
-from claudebench.work.model import FOLLOW_UP_HEADING, CheckResult, CodeChange
+from claudebench.work.model import FOLLOW_UP_HEADING, CheckResult, CodeChange, excerpt_output
 from claudebench.work.programs.program import last_line
 from claudebench.work.review.diff.model import SIGNS
 from claudebench.work.review.diff.parser import FILE_START
@@ -265,8 +265,8 @@ def _indent(text: str) -> str:
 
 
 def print_check_output(text: str) -> None:
-    """Print the last lines of a check's output to stderr."""
-    output.print_note(_indent(_last_lines(text, OUTPUT_LINES)))
+    """Print an excerpt of a failed check's output to stderr."""
+    output.print_note(_indent(excerpt_output(text.strip(), OUTPUT_LINES)))
 
 
 def _last_lines(text: str, count: int) -> str:

@@ -458,11 +458,11 @@ class ChangedMember(ApiType, kw_only=True):
 class CheckResult(ApiType, kw_only=True):
     """A run of the check.
 
-    Args:     output: the end of what it printed.     timed_out: whether it was stopped at its time limit.
-    flaky_output: if it passed only at the second try, the end of what the first try printed.     has_tests: whether a
-    known test runner reported at least one test, anywhere in the output.     batch: the tasks that were checked
-    together, if there were several. Only their combined result was checked.     hooks: the commit hooks that had
-    accepted the change before, such as `commit-msg hook (husky)`.
+    Args:     output: the end of what it printed. After a failure, earlier lines that look like failures precede it.
+    timed_out: whether it was stopped at its time limit.     flaky_output: if it passed only at the second try, the end
+    of what the first try printed.     has_tests: whether a known test runner reported at least one test, anywhere in
+    the output.     batch: the tasks that were checked together, if there were several. Only their combined result was
+    checked.     hooks: the commit hooks that had accepted the change before, such as `commit-msg hook (husky)`.
     """
 
     state: str

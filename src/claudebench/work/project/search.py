@@ -120,7 +120,7 @@ class CommandSearch:
             await self._diagnosis.examine(project, self._commit, result, is_shown=True)
         elif commands.check:
             heading = f"{trial.verdict} ({result.seconds:.0f} s)."
-            self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN))
+            self._dialogue.show_output(quote_output(heading, result.output, PASS_LINES_SHOWN, failures_max=0))
             if not result.has_tests:
                 self._dialogue.show(NO_TESTS)
         return trial

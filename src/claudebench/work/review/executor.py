@@ -19,7 +19,7 @@ from claudebench.work.git import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, fit, list_names, quote_output
+from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
 from claudebench.worker.job import to_utf8
 
@@ -256,7 +256,7 @@ class DecisionPass:
         mask = self._queue.screener.mask
         reason = fit(mask(error.message if isinstance(error, ClaudeBenchError) else str(error)), REASON_BYTES_MAX)
         output = error.check.output if isinstance(error, MergeQueuePaused) and error.check else ""
-        return quote_output(reason, fit(mask(output), SHORT_BYTES_MAX, keep_end=True))
+        return quote_output(reason, fit(excerpt_output(mask(output)), SHORT_BYTES_MAX, keep_end=True))
 
 
 def _lacks_digest(record: ChangeRecord) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from claudebench.work.model import SHORT_BYTES_MAX, TAKEN_OVER, fit, list_names, quote_output
+from claudebench.work.model import SHORT_BYTES_MAX, TAKEN_OVER, excerpt_output, fit, list_names, quote_output
 from claudebench.worker.job import AskUser, FailTask
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def describe_return(task_id: str, feedback: Feedback) -> str:
     """Return why the user's work has not landed. The feedback's own text is written for an agent."""
     problem = PROBLEMS.get(feedback.get("kind", ""), "the task has new instructions.")
     problem = problem.format(id=task_id, files=list_names(feedback.get("files", [])))
-    output = fit(feedback.get("output", ""), SHORT_BYTES_MAX, keep_end=True)
+    output = fit(excerpt_output(feedback.get("output", "")), SHORT_BYTES_MAX, keep_end=True)
     return quote_output(f"The work has not landed, because {problem}", output)
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from claudebench.work.check_summary import SummarySearch, shows_tests
 from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
 from claudebench.work.programs.process import run_program
+from claudebench.work.worktrees.failure_lines import FailureLines
 from claudebench.work.worktrees.plain_output import PlainOutput
 
 if TYPE_CHECKING:
@@ -54,11 +55,14 @@ async def run_shell(
     """
     plain = PlainOutput(CHECK_BYTES_MAX)
     summary = SummarySearch()
+    failures = FailureLines()
     began_s = monotonic()
 
     def add(output: bytes) -> None:
         """Forward output, and keep its end, as plain text, for the result."""
-        summary.add(plain.add(output))
+        lines = plain.add(output)
+        summary.add(lines)
+        failures.add(lines)
         on_output(output)
 
     env = {name: value for name, value in environment.items() if not name.upper().startswith("CLAUDEBENCH_")}
@@ -82,8 +86,10 @@ async def run_shell(
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
     summary.add(plain.finish())
     output = fit(plain.tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
-    seconds = round(monotonic() - began_s, 1)
     has_tests = summary.has_found or shows_tests(output)
+    if code:
+        output = failures.put_above(output)
+    seconds = round(monotonic() - began_s, 1)
     return CheckResult("failed" if code else "passed", command, seconds, output, timed_out, has_tests=has_tests)
 
 

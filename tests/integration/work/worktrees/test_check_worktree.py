@@ -14,7 +14,7 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
 from claudebench.machine.project import Project
-from claudebench.work.model import CHECK_BYTES_MAX, CheckResult
+from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, quote_output
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
@@ -49,6 +49,28 @@ async def test_the_check_gets_no_token_and_its_output_is_bounded(shop: Path, mon
 
     assert (result.state, result.output[-2:]) == ("failed", "\ufffd0")
     assert len(result.output.encode()) <= CHECK_BYTES_MAX
+
+
+@pytest.mark.parametrize("passes", [100, 5000])
+async def test_earlier_failures_stay_above_the_end(shop: Path, passes: int) -> None:
+    """The result and its excerpt have each of them once, whether or not the result is truncated."""
+    failures = r"printf '\033[31mnot'; printf ' ok 1 - chown\na.c:3: error: no\nok 2 - FAIL is parsed\n'"
+    result = await check(shop, f"{failures}; seq -f 'ok %g' {passes}; false")
+
+    assert result.output.count("not ok 1 - chown\na.c:3: error: no\n") == 1
+    excerpt = quote_output("Failed.", result.output)
+    assert excerpt.startswith("Failed.\n  | not ok 1 - chown\n  | a.c:3: error: no\n  | ...\n")
+    assert excerpt.endswith(f"ok {passes}")
+
+
+async def test_earlier_failures_are_bounded(shop: Path) -> None:
+    """They leave room for the end, and a long line is not cut within a word, which may be a secret."""
+    result = await check(shop, f"seq -f 'FAILED %g {'x' * 300}' 500; echo the end; false")
+
+    assert "\nFAILED 1 ...\n" in result.output
+    assert "\nFAILED 100 " not in result.output
+    assert result.output.endswith("the end")
+    assert len(json.dumps(result.output)) <= CHECK_BYTES_MAX
 
 
 async def test_the_output_has_no_colours(shop: Path) -> None:
