@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 PATHS_TESTED = 100
 PATHS_SHOWN = 5
 PROBE_TIMEOUT_S = 30
+LAST_RESORT = "As a last resort, pass --no-sandbox. Agents and the check then run with all your files and rights."
 HOME_PREFIX = re.compile(r"(~|\$HOME|\$\{HOME\})(?=/)")
 ABSOLUTE_PATH = re.compile(r"(?<=['\"])/[\w.@+/ -]{1,300}(?=['\"])|(?<![\w.-])/[\w.@+/-]{0,300}\w")
 WRITE_ERROR = re.compile(r"read-only file system|EROFS", re.IGNORECASE)
@@ -65,7 +66,7 @@ async def find_clues(files: WorktreeDirectory, project: Project, failure: CheckR
 
 
 def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> str:
-    """Return what the sandbox withholds, and the settings that would provide it."""
+    """Return what the sandbox withholds, the settings that would provide it, and the last resort."""
     dangerous = [path for path in clues.hidden if _is_dangerous(path)]
     # Without any clue, each withheld variable is a candidate. Beside a clue, the list would only distract.
     variables = clues.variables if any(clues) else list_withheld(os.environ, project.sandbox_variables)
@@ -82,6 +83,7 @@ def write_advice(clues: SandboxClues, project: Project, main_checkout: Path) -> 
         lines += [f"If agents may have this too, set it under {table}:", *settings]
     else:
         lines.append(f"Add what it needs to sandbox_read, sandbox_write or sandbox_variables, under {table}.")
+    lines.append(LAST_RESORT)
     return "\n".join(lines)
 
 

@@ -105,6 +105,7 @@ async def test_the_proposed_lines_make_a_guess_pass(
         await user.start("y")
 
     assert "`make test` passes outside the sandbox and fails inside it" in user.screen
+    assert '"SHOP_TOKEN"]\nAs a last resort, pass --no-sandbox.' in user.screen
     lines = [line.strip() for line in user.screen.splitlines() if " = " in line]
     assert lines == ['sandbox_read = ["~/prices"]', 'sandbox_variables = ["SHOP_TOKEN"]']
     for line in lines:
