@@ -95,7 +95,7 @@ async def test_a_stopping_worker_lands_the_change_in_its_check(backlog: Backlog)
 
 
 async def test_a_check_that_outlasts_the_stop_is_ended(backlog: Backlog) -> None:
-    """That is no failure of the change, which the next worker lands without an agent."""
+    """That is no failure of the change, which the next worker lands without an agent, as the same revision."""
     backlog.constants["claudebench.work.run.STOP_WITHIN_S"] = 0
     await backlog.add("touch slow")
 
@@ -107,6 +107,7 @@ async def test_a_check_that_outlasts_the_stop_is_ended(backlog: Backlog) -> None
     assert (backlog.landed, (await backlog.get("t-1"))["attempts"]) == ([], 0)
     assert await backlog.work() == 0
     assert backlog.landed == backlog.runs == ["t-1"]
+    assert (await backlog.change("t-1"))["revision"] == 1
 
 
 async def test_a_repair_task_that_needs_another_worker_is_refused(backlog: Backlog) -> None:

@@ -83,6 +83,7 @@ class TaskRounds:
         self._is_at_tip = worktree.is_new and not has_target_conflicts
         self._is_conflict_reported = has_target_conflicts  # by the poller
         self._hook_titles: tuple[str, ...] = ()  # the commit hooks of the latest round
+        self._interrupted = self._state.submitted  # the last attempt's snapshot, until the phase changes
 
     async def run(self) -> None:
         """Return when the change has landed, or when the agent has only split its task.
@@ -114,6 +115,7 @@ class TaskRounds:
         raise TaskInterrupted(f"its change had {SUBMISSIONS_MAX} conflicts in a row", CONFLICT_DELAY_S)
 
     def _enter(self, phase: RoundPhase, feedback: Feedback | None = None) -> None:
+        self._interrupted = ""
         self._state.phase = phase
         self._state.feedback = feedback or {}
         self._worktree.save_state()
@@ -309,9 +311,22 @@ class TaskRounds:
         await self._fail_round(describe_findings(findings), str(findings[0]))
         return False
 
+    async def _choose_number(self, snapshot: Snapshot) -> int:
+        """Return the next revision number. Work that a restart has taken out of the merge queue keeps its number."""
+        change = self._attempt.change
+        state = self._state
+        latest = max(change.revision, state.revision)
+        is_undecided = state.revision == latest and latest > change.landed_revision and change.accepts(latest)
+        # Only an agent's run or the user can change the message, and a run has cleared `_interrupted`.
+        if self._interrupted and is_undecided and not state.is_from_user:
+            changed = await self._queue.git.changed_paths(self._interrupted, snapshot.commit)
+            if not changed:
+                return latest
+        return latest + 1
+
     async def _create_revision(self, snapshot: Snapshot) -> Revision:
         change = self._attempt.change
-        number = max(change.revision, self._state.revision) + 1
+        number = await self._choose_number(snapshot)
         title = self._job.mask(self._job.text)  # the agent could not take a secret out of the task's text
         draft = self._state.message or default_message(title, self._state.summary)
         task = self._job.task
@@ -331,6 +346,7 @@ class TaskRounds:
         """Queue a revision, and wait for the verdict."""
         attempt = self._attempt
         snapshot = revision.snapshot
+        self._interrupted = ""
         self._state.revision = revision.number
         self._state.submitted = snapshot.commit
         self._worktree.save_state()
