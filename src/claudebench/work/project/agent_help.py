@@ -10,7 +10,7 @@ import asyncio
 import secrets
 from collections import deque
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -70,7 +70,9 @@ Write your answer to {ANSWER_FILE} in your working directory:
 {{"setup": "npm ci", "check": "npm run lint && npm run build && npm test"}}
 
 Write it early, because you have only a few minutes and about 25 tool calls. Then try the commands, and correct the
-file. Everything else in this checkout is discarded, so do not fix the project, commit, or add tasks."""
+file. Everything else in this checkout is discarded, so do not fix the project, commit, or add tasks.
+
+The user reads your last message before confirming the commands. State in a few lines what they leave out, and why."""
 
 
 class HelpReporter(StatusReporter, Protocol):
@@ -98,6 +100,20 @@ class HelpReporter(StatusReporter, Protocol):
         """Report an event that belongs to no task."""
 
 
+class CommandProposal(NamedTuple):
+    """An agent's unconfirmed commands, and its last message as it was written."""
+
+    commands: ProjectCommands
+    explanation: str
+
+
+class HelpEnding(NamedTuple):
+    """How an agent's run has ended, in one line, and its last message if it has finished."""
+
+    description: str
+    last_message: str = ""
+
+
 class NoProposal(Exception):
     """Raised when an agent has left no usable commands. The message has the reason."""
 
@@ -121,8 +137,8 @@ class AgentHelp:
         time_limit = f"{TIME_LIMIT_S / 60:g} minutes"
         return f"{Amount.parse(BUDGET)} and {time_limit}" if self._programs[0].agent else time_limit
 
-    async def propose(self, worktrees: Worktrees, commit: str, earlier_try: str) -> ProjectCommands:
-        """Run the agent on a commit, and return its unconfirmed commands. `earlier_try` is added to its instructions.
+    async def propose(self, worktrees: Worktrees, commit: str, earlier_try: str) -> CommandProposal:
+        """Run the agent on a commit, and return its proposal. `earlier_try` is added to its instructions.
 
         Raises:
             NoProposal: it has left no valid answer.
@@ -136,12 +152,13 @@ class AgentHelp:
             ending = await self._run_task(task_id, files, folder)
             answer = read_small(folder / ANSWER_FILE)
         try:
-            return msgspec.structs.replace(_parse_answer(answer, ending), directory=directory)
+            commands = _parse_answer(answer, ending.description)
         except (ValueError, RecursionError) as error:
             reason = " ".join(str(error).split())[:PROBLEM_CHARACTERS_MAX]
             message = f"{self.name} has proposed no usable commands: {reason}"
             self._programs.rotate(-1)
             raise NoProposal(message) from None
+        return CommandProposal(msgspec.structs.replace(commands, directory=directory), ending.last_message)
 
     @asynccontextmanager
     async def _temporary_task(self, description: str) -> AsyncIterator[str]:
@@ -159,8 +176,8 @@ class AgentHelp:
         with suppress(ClaudeBenchError):  # for example, another user's run holds it
             await self._client.call("task.delete", id=task_id)
 
-    async def _run_task(self, task_id: str, files: WorktreeDirectory, folder: Path) -> str:
-        """Claim the task and run the program once. Return a description of how the run has ended."""
+    async def _run_task(self, task_id: str, files: WorktreeDirectory, folder: Path) -> HelpEnding:
+        """Claim the task and run the program once. Return how the run has ended."""
         program = self._programs[0]
         pool = ProgramPool([program], self._client, self._reporter.announce)
         budgets = WorkerBudgets(self._client, pool, BUDGET, "claudebench work", self._reporter.announce)
@@ -172,7 +189,7 @@ class AgentHelp:
             on_line=self._reporter.set_line,
             budgets=budgets,
         )
-        ending = "its task could not run; see: claudebench status"
+        ending = HelpEnding("its task could not run; see: claudebench status")
 
         async def execute(job: Job) -> dict[str, Any]:
             nonlocal ending
@@ -198,7 +215,7 @@ class AgentHelp:
 
 async def _run_program(
     runner: ProgramRunner, job: Job, program: Program, files: WorktreeDirectory, folder: Path
-) -> str:
+) -> HelpEnding:
     """Run the program, and describe how it has ended. A failure is not raised, because the task would be retried."""
     assignment = Assignment(job.task, folder, prompt=job.task["description"], sandbox=files.sandbox)
     environment = {**files.environment, "PWD": str(folder)}
@@ -206,17 +223,18 @@ async def _run_program(
         with files.protect_settings(is_for_agent=True):
             ending = await runner.run_once(job, program, assignment, environment, [files.lock])
     except (FailTask, Unguarded) as error:
-        return str(error)
+        return HelpEnding(str(error))
     except (ProgramNotStarted, TaskInterrupted) as error:
-        return error.reason
+        return HelpEnding(error.reason)
     except (AskUser, Paused):
-        return "a budget is used up"
+        return HelpEnding("a budget is used up")
     if ending.is_over_budget:
-        return "its budget is used up"
+        return HelpEnding("its budget is used up")
     if ending.limit_resets_at is not None:
-        return "it has reached its usage limit"
-    last_message = last_line(ending.error or ending.report.get("summary") or ending.output)
-    return last_message or f"it exited with {ending.code}"
+        return HelpEnding("it has reached its usage limit")
+    summary = ending.report.get("summary")
+    description = last_line(ending.error or summary or ending.output) or f"it exited with {ending.code}"
+    return HelpEnding(description, last_message=ending.answer or summary or ending.output)
 
 
 def _parse_answer(answer: bytes | None, ending: str) -> ProjectCommands:

@@ -13,7 +13,8 @@ import msgspec
 
 from claudebench.errors import SettingsError
 from claudebench.work.check_summary import NO_TESTS
-from claudebench.work.model import list_names, quote_output
+from claudebench.work.commit_message import CONTROL_CHARACTER
+from claudebench.work.model import OUTPUT_LINES_SHOWN, SHORT_BYTES_MAX, fit, list_names, quote_output
 from claudebench.work.project.agent_help import NoProposal
 from claudebench.work.project.commands import ProjectCommands
 from claudebench.work.project.detection import find_omitted_linters, propose
@@ -201,12 +202,23 @@ class CommandSearch:
                 f"{trial.result.output}"
             )
         try:
-            commands = await self._agent.propose(Worktrees(self._checkout, self._project), self._commit, earlier_try)
+            proposal = await self._agent.propose(Worktrees(self._checkout, self._project), self._commit, earlier_try)
         except NoProposal as error:
             self._dialogue.show_output(str(error))
             return None
+        await self._show_explanation(proposal.explanation)  # first, so that it cannot push the commands off the screen
+        commands = proposal.commands
         heading = f"{self._agent.name} proposes"
         return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
+
+    async def _show_explanation(self, explanation: str) -> None:
+        """Show the start of the agent's last message."""
+        await self._screener.load_values()
+        text = self._screener.mask(CONTROL_CHARACTER.sub("", explanation)).strip()
+        start = "\n".join(fit(text, SHORT_BYTES_MAX).splitlines()[:OUTPUT_LINES_SHOWN])
+        if start:
+            heading = f"{self._agent.name} explains:" if start == text else f"{self._agent.name} explains (shortened):"
+            self._dialogue.show_output(quote_output(heading, start))
 
     def _ask_for_command(self, question: str, earlier: str) -> str:
         hint = f"Enter keeps `{earlier}`; `{NONE}` removes it" if earlier else "Enter for none"

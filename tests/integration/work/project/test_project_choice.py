@@ -181,6 +181,17 @@ async def test_a_declined_proposal_never_runs(user: ScriptedUser, backlog: Backl
     assert not (backlog.home / "ran").exists()
 
 
+async def test_a_proposal_is_explained(user: ScriptedUser) -> None:
+    """The start of the agent's last message precedes the commands, without control characters."""
+    explain = r"printf 'Six tests\a need a network.\n'; seq 100"
+    user.program = Program(["sh", "-c", f"{proposing(check='true')}; {explain}"])
+    with pytest.raises(EOFError):
+        await user.start("a", "n")
+
+    assert "explains (shortened):\n  | Six tests need a network.\n" in user.screen
+    assert "  | 14\nsh proposes:\n" in user.screen
+
+
 async def test_the_agent_has_a_time_limit(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is stopped, and a committed answer is not taken for its own."""
     monkeypatch.setattr("claudebench.work.project.agent_help.TIME_LIMIT_S", 0.1)
