@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 TIMEOUT_S = 30.0
 OK = 200
+LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
 DEGRADED_HEADER = b"claudebench-degraded"
 TRACE_HEADER = b"claudebench-trace"
 WORKSPACE_HEADER = b"claudebench-workspace"
@@ -187,8 +188,11 @@ class BaseClient:
 
     def _unavailable(self, problem: str, outcome: Any = "not_done") -> Unavailable:
         """Return an error that states `problem` and the most likely fix."""
-        is_proxy = self.url.startswith("https:")  # a server has no TLS, so starting one here would not help
-        fix = "check the proxy and its servers" if is_proxy else "start a server with: claudebench up --detach"
+        fix = "start a server with: claudebench up --detach"
+        if self._address.host not in LOOPBACK_HOSTS:
+            fix = f"check the URL, and that a server runs on {self._address.host}"
+        if self._address.is_encrypted:  # a server has no TLS of its own
+            fix = "check the proxy and its servers"
         if find_membership(self.url):
             fix = "ask its operator, or leave it with: claudebench uninstall"
         if "CERTIFICATE_VERIFY_FAILED" in problem:

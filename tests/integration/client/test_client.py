@@ -396,3 +396,11 @@ def test_importing_the_client_does_not_import_the_server() -> None:
     unwanted = ("claudebench.server", "claudebench.core", "claudebench.domains", "uvloop", "click", "sqlalchemy")
 
     assert [name for name in loaded if name.startswith(unwanted)] == []
+
+
+@pytest.mark.parametrize(("host", "advice"), [("127.0.0.1", "up --detach"), ("host.invalid", "runs on host.invalid")])
+async def test_only_a_local_server_can_be_started(host: str, advice: str) -> None:
+    """The error for an unreachable server advises starting one only if the URL names this machine."""
+    async with AsyncClient(f"http://{host}:1", workspace="", retries=False) as client:
+        with pytest.raises(Unavailable, match=advice):
+            await client.task.count()
