@@ -98,7 +98,7 @@ def _summarise_task(item: ReviewItem) -> Iterator[Line]:
     check_error = last_line(change.check.output)
     if item.group == "check failed" and check_error not in item.detail:
         details.append(check_error)
-    details += [*item.notes, *item.check_notes]
+    details += [*item.notes, *item.check_caveats]
     if item.worktree:
         state = "in progress" if item.status == "in_progress" else "work is kept"
         details.append(f"{state} in {item.worktree}")

@@ -194,7 +194,14 @@ class ReviewItem(msgspec.Struct, rename="camel", kw_only=True):
         """The facts that strengthen or weaken a passed check."""
         if not self.change or self.change.check.state != "passed":
             return []
-        notes = [f"the {hook} passed too" for hook in self.change.check.hooks]
+        return [*(f"the {hook} passed too" for hook in self.change.check.hooks), *self.check_caveats]
+
+    @property
+    def check_caveats(self) -> list[str]:
+        """The facts that weaken a passed check."""
+        if not self.change or self.change.check.state != "passed":
+            return []
+        notes = []
         if batch := self.change.check.batch:
             notes.append(f"landed in a batch of {len(batch)}, checked as a whole")
         if self.change.check.flaky_output:
