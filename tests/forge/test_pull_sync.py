@@ -167,6 +167,25 @@ async def test_the_reviewer_gets_replies(polled: PolledShop, shop: BranchShop, h
     assert hosted.head(1) == head
 
 
+async def test_a_reviewer_gets_a_new_message(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
+    """It replaces the commit and the title. The same message again is not pushed."""
+    first = await polled.open()
+    reword = "echo 'Commit message:'; echo 'feat: add a file'; echo; echo 'Reply: Done.'"
+    hosted.comment(1, "Use our prefixes in the subject")
+    await polled.poll()
+    await shop.run(reword)
+    await eventually(lambda: hosted.head(1) != first)
+    reworded = hosted.head(1)
+    await polled.poll()
+    hosted.comment(1, "Is that all?")
+    await polled.poll()
+    await shop.run(reword)
+    await polled.poll()
+
+    assert [commit["sha"] for commit in hosted.call("GET", "/pulls/1/commits")] == [reworded]
+    assert hosted.pull(1)["title"] == "feat: add a file"
+
+
 async def test_a_revision_can_have_a_reply(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """A review with a request and a question gets both. The answer is posted once, and is in no commit."""
     await polled.open()

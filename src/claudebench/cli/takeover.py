@@ -107,12 +107,13 @@ class TerminalTakeover:
                 note = click.prompt("A note for the agent (optional)", default="", show_default=False, err=True)
                 hand_back(self._client, self._task_id, note)
                 return 0
-            if not self._save_work(takeover).file_count:
+            change = self._save_work(takeover)
+            if message:
+                takeover.set_message(message)
+            if not change.file_count and not takeover.worktree.state.is_reworded:
                 return self._submit_unchanged(takeover)
             if not submit:  # not earlier, because the user's shell has no sandbox
                 announce_sandbox(self._queue)
-            if message:
-                takeover.set_message(message)
             takeover.mark_submitted()
         return self._land(takeover.task)
 

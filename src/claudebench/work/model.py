@@ -81,7 +81,7 @@ class RoundState(msgspec.Struct, omit_defaults=True):
         conversation: the id with which that program's conversation can be resumed.
         summary: what the agent last wrote about its work.
         message: the commit message that the agent has written; '' if it has written none.
-        is_reworded: the agent has marked that message as a replacement for the one that has landed.
+        is_reworded: that message is meant to replace the one that has landed, even if no file changes.
         reply: the agent's answer to the reviewers of its pull request, until it is handed to the server.
         request: the task's text and description at the time when the agent finished.
         rejections: the number of the user's rejections that the agent knew of at that time.

@@ -15,6 +15,7 @@ from claudebench.errors import ClaudeBenchError, SettingsError, join_names
 from claudebench.identity import SANDBOX_ROLE
 from claudebench.work.change import ChangeState
 from claudebench.work.git import GitError
+from claudebench.work.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
 from claudebench.work.merge_queue.plan import TargetFails
@@ -34,7 +35,6 @@ from claudebench.work.review.run_end import REPLY_WITHIN_S, RunEndReporter
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.runner.target_repair import TargetRepair, choose_repair_task
-from claudebench.work.runner.task_tokens import withhold_tokens_for
 from claudebench.work.workspace_status import StatusReporter, follow_workspace
 from claudebench.worker.job import AskUser, Paused, ReleaseTask, SplitTask
 from claudebench.worker.open_tasks import read_open_tasks

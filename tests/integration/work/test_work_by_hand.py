@@ -267,6 +267,38 @@ async def test_only_the_users_shell_gets_a_forge_token(backlog: Backlog, shared:
     assert set((backlog.home / "seen").read_text().split()) == {"setup=", "check=", "shell=secret"}
 
 
+async def test_review_gives_no_forge_token_to_a_check(backlog: Backlog, shared: Server) -> None:
+    """Once a task has an issue, a partial merge checks the agents' code without the token."""
+    await backlog.add("")
+    await backlog.add("")
+    await backlog.work(check='echo "check=$GH_TOKEN" > ~/seen')
+    async with shared.client(workspace=backlog.address[-1], token=shared.operator_token) as user:
+        await add_issue(user, 1, "Add the tax")
+    (backlog.home / "seen").unlink()
+    command = (sys.executable, "-m", "claudebench", "review", "merge", "t-2", "--yes", *backlog.address)
+    variables = {"PATH": os.environ["PATH"], "GH_TOKEN": "secret", **backlog.variables}
+    variables["PYTHONPATH"] = os.environ.get("PYTHONPATH", "")
+    async with open_terminal(command, variables, backlog.shop, columns=200, rows=40) as terminal:
+        assert await terminal.process.wait() == 0
+
+    assert (backlog.home / "seen").read_text() == "check=\n"
+
+
+async def test_the_user_replaces_a_landed_message(backlog: Backlog) -> None:
+    """The commit-msg hook judges the new message, although no file changes."""
+    await backlog.add("")
+    await backlog.work()
+    hook = backlog.shop / ".git/hooks/commit-msg"
+    hook.write_text('#!/bin/sh\n! grep -q WIP "$1"\n')
+    hook.chmod(0o755)
+
+    refused = await run_task(backlog, "takeover", "t-1", "--submit", "-m", "WIP on the shop")
+    accepted = await run_task(backlog, "takeover", "t-1", "--submit", "-m", "shop: add a file")
+
+    assert (refused.code, accepted.code) == (1, 0), refused.out + accepted.out
+    assert git(backlog.shop, "log", "--format=%s", f"main..{LANDED}") == "shop: add a file"
+
+
 async def test_a_takeover_resets_the_repairs(backlog: Backlog) -> None:
     """The user has stepped in, so an agent that continues gets all its repairs again."""
     await start_elsewhere(backlog)

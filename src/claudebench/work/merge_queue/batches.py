@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 import msgspec
 
 from claudebench.errors import Stale
+from claudebench.work.commit_message import without_task_trailer
 from claudebench.work.git import GitError
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
@@ -391,7 +392,9 @@ class BatchLander:
     async def _can_reword(self, view: SeriesView, entry: QueueEntry) -> bool:
         """Return whether a revision has a new message for a commit that may still be rewritten."""
         commit = view.find_rewritable(entry.commit.change_id) if entry.submission.is_reworded else None
-        return commit is not None and not await self._is_merged_locally(commit)
+        if not commit or without_task_trailer(commit.message) == without_task_trailer(entry.submission.message):
+            return False
+        return not await self._is_merged_locally(commit)
 
     async def _find_unresolved(self, view: SeriesView, entry: QueueEntry, tree: str) -> list[str]:
         """Return a pull request's conflicts with its target that are new to a revision, or still have markers."""

@@ -12,6 +12,7 @@ from claudebench.errors import Conflict, NotFound, SettingsError, Unauthorized
 from claudebench.machine import project
 from claudebench.work.change import CHANGE_ID_LENGTH, ChangeRecord, ChangeState, change_id_of
 from claudebench.work.git import GitError
+from claudebench.work.issues.forge_tokens import withhold_tokens_from_review
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -97,7 +98,9 @@ async def open_queue(directory: Path, client: Client, lock_client: AsyncClient, 
     settings = project.load(checkout.main)
     if not settings:
         raise SettingsError("no work has landed in this repository; to start agents, type: claudebench work")
-    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, as_server_call(client))
+    call = as_server_call(client)
+    await withhold_tokens_from_review(call)
+    return MergeQueue(Worktrees(checkout, settings), lock_client, reporter, call)
 
 
 def as_server_call(client: Client) -> ServerCall:

@@ -18,6 +18,7 @@ from claudebench.work.change import ChangeRecord, change_id_of
 from claudebench.work.commit_message import default_message, without_task_trailer
 from claudebench.work.file_locks import try_to_lock
 from claudebench.work.instructions import last_number
+from claudebench.work.issues.forge_tokens import withhold_tokens_for
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.commit_log import read_log
 from claudebench.work.merge_queue.refs import MergeQueuePaused
@@ -25,7 +26,6 @@ from claudebench.work.model import LANDED, RoundPhase, is_taken_over
 from claudebench.work.runner.attempt import describe_request
 from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
 from claudebench.work.runner.queues import SeriesQueues
-from claudebench.work.runner.task_tokens import withhold_tokens_for
 from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
 
 if TYPE_CHECKING:
@@ -67,6 +67,7 @@ class TaskTakeover:
     def set_message(self, message: str) -> None:
         """Replace the commit message, including what the user's commits have contributed to it."""
         self.worktree.state.message = message
+        self.worktree.state.is_reworded = self.change.is_in_series
         self.worktree.state.takeover_start = self.worktree.head
         self.worktree.save_state()
 
@@ -80,6 +81,7 @@ class TaskTakeover:
         inherit_conversation(self._queue, worktree, self.change)
         state.takeover_start = state.takeover_start or worktree.head_when_opened or worktree.head
         state.is_from_user = False
+        state.is_reworded = False
         if state.phase is RoundPhase.SUBMIT:  # an agent must run if the task is handed back
             state.phase = RoundPhase.WRITE
 

@@ -6,12 +6,21 @@ import os
 from typing import TYPE_CHECKING
 
 from claudebench.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
+from claudebench.work.issues.model import ISSUE_LABEL
 from claudebench.work.issues.records import find_issue
 from claudebench.work.model import list_names
 from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.work.merge_queue.records import ServerCall
+
+
+async def withhold_tokens_from_review(call: ServerCall) -> None:
+    """Stop passing on forge tokens if any task has an issue. A merge or a drop checks other tasks' changes too."""
+    if TOKEN_VARIABLES.intersection(os.environ):
+        page = await call("task.list", label=ISSUE_LABEL, limit=1)
+        if page["tasks"]:
+            withhold_tokens()
 
 
 async def withhold_tokens_for(call: ServerCall, task_id: str) -> str:
