@@ -1,4 +1,7 @@
-"""A server opens the data directory of each release, and continues with its work."""
+"""A server opens the data directory of each release, and continues with its work.
+
+The sample `development` is from the last version before the merge queue had revisions, commit 0b83299a.
+"""
 
 from __future__ import annotations
 
