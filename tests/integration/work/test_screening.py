@@ -219,3 +219,17 @@ async def test_allowing_findings_does_not_decide_about_a_dropped_dependency(back
     question = (await backlog.get("t-2"))["question"]["text"]
     assert "whose change was dropped" in question
     assert "review allow" not in question
+
+
+async def test_a_new_message_alone_is_screened(backlog: Backlog) -> None:
+    """A revision that changes no file cannot bring a secret into the landed message."""
+    (backlog.home / "token").write_text(make_token())
+    reword = "echo 'Commit message:'; echo 'feat: add a draft'; echo; cat ~/token"
+    await backlog.add(f"if rejected; then {reword}; else touch draft; fi")
+    await backlog.work()
+    await backlog.reject("t-1")
+
+    assert await backlog.work() == 1
+
+    assert make_token() not in git(backlog.shop, "log", LANDED)
+    assert (await backlog.change("t-1"))["findings"][0]["place"] == "the commit message"

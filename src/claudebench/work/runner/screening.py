@@ -30,7 +30,7 @@ async def screen_revision(attempt: CodingAttempt, state: RoundState, revision: R
     base, commit = revision.snapshot
     messages = f"{revision.message}\n\n{revision.follow_up_message}"
     findings = []
-    if commit != base:
+    if commit != base or state.is_reworded or state.shown_conflicts:  # otherwise nothing is submitted
         findings = await attempt.queue.screener.screen(base, commit, messages, attempt.change.allowed)
     if findings:
         details = await attempt.describe_work(revision.snapshot, state.summary, state.author)
