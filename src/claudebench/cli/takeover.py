@@ -108,7 +108,7 @@ class TerminalTakeover:
                 hand_back(self._client, self._task_id, note)
                 return 0
             change = self._save_work(takeover)
-            if message:
+            if message.strip():
                 takeover.set_message(message)
             if not change.file_count and not takeover.worktree.state.is_reworded:
                 return self._submit_unchanged(takeover)

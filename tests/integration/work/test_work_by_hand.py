@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.command_line import run_command
-from tests.integration.repositories import git
+from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
 from tests.support.pages import read_page
 from tests.support.sample_pull_requests import add_issue
@@ -297,6 +297,23 @@ async def test_the_user_replaces_a_landed_message(backlog: Backlog) -> None:
 
     assert (refused.code, accepted.code) == (1, 0), refused.out + accepted.out
     assert git(backlog.shop, "log", "--format=%s", f"main..{LANDED}") == "shop: add a file"
+
+
+async def test_a_hooks_local_file_does_not_land(backlog: Backlog) -> None:
+    """A file that was copied from the checkout for a refusing hook is gone before the next submission."""
+    commit_files(backlog.shop, {"hooks/pre-commit": "#!/bin/sh\n! grep -q TODO tax\n"})
+    (backlog.shop / "hooks/pre-commit").chmod(0o755)
+    git(backlog.shop, "commit", "-qam", "Enable the hook")
+    git(backlog.shop, "config", "core.hooksPath", "hooks")
+    (backlog.shop / "hooks/local.conf").write_text("private")
+    await backlog.work()
+    worktree = await hold_new_task(backlog)
+    codes = []
+    for text in ("TODO", "done"):
+        (worktree / "tax").write_text(text)
+        codes.append((await run_task(backlog, "takeover", "t-1", "--submit")).code)
+
+    assert (codes, backlog.files) == ([1, 0], ["hooks/pre-commit", "list", "tax"])
 
 
 async def test_a_takeover_resets_the_repairs(backlog: Backlog) -> None:

@@ -432,7 +432,7 @@ class Worktree:
             await files.move_to(commit)
         elif files.record.moving_to:
             await files.move_to(files.record.moving_to)
-        await restore_checkpoint(files)  # the worker may have been killed while a hook ran
+        await restore_checkpoint(files, is_after_kill=True)  # only a killed worker leaves a checkpoint
         files.attach()
 
     async def _find_original_head(self) -> str:

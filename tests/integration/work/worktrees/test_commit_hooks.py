@@ -313,3 +313,17 @@ async def test_the_users_work_survives_the_hooks(
         assert git(shop, "diff", "--name-only", "--no-renames", "--diff-filter=D", base, commit) == "gone"
         expected = {"a": "bad", "b": "old", "c": "new", "tools/notes": "new"} | edits
         assert {path: git(shop, "show", f"{commit}:{path}") for path in expected} == expected
+
+
+async def test_a_file_that_the_user_deletes_after_a_kill_stays_deleted(
+    shop: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without a stash, the next attempt does not take the deletion for the hook's."""
+    install(shop, PRE_COMMIT, "true")
+    monkeypatch.setattr(commit_hooks, "restore_checkpoint", lambda _: asyncio.sleep(0))
+    async with task(shop, "touch private wanted") as worktree:
+        worktree.state.is_open_to_user = True
+        await run_hooks(worktree)
+        (worktree.path / "private").unlink()
+
+        assert git(shop, "diff", "--name-only", *await worktree.snapshot()) == "wanted"

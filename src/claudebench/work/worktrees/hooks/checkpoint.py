@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import filecmp
 import json
 import shutil
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.files import erase
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
     from claudebench.work.model import Snapshot
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
@@ -39,26 +44,45 @@ async def save_checkpoint(files: WorktreeDirectory, snapshot: Snapshot) -> None:
     (files.path / ".git").mkdir()
 
 
-async def restore_checkpoint(files: WorktreeDirectory) -> None:
+def find_hook_git_dir(files: WorktreeDirectory) -> Path:
+    """Return where the hooks' git directory is stored. A sandbox mounts it, so that git outside never reads it."""
+    return files.sandbox.folder / "hook-git" if files.sandbox else files.path / ".git"
+
+
+async def restore_checkpoint(files: WorktreeDirectory, *, is_after_kill: bool = False) -> None:
     """Return the worktree to its checkpoint, if it has one. Each step can be repeated after a kill."""
     file = files.git_dir / CHECKPOINT
     if not file.exists():
         return
     checkpoint = WorktreeCheckpoint(*json.loads(file.read_text()))
+    has_stash = (find_hook_git_dir(files) / "refs" / "stash").exists()
     if (files.git_dir / SAVED_DOT_GIT).exists():
         erase(files.path / ".git")
         shutil.move(files.git_dir / SAVED_DOT_GIT, files.path / ".git")
     if files.record.state.is_open_to_user:
         # The user's edits cannot be told from a hook's, so both stay, as after `git commit`.
-        # Only files that are back at the base are restored: a hook's stash is deleted with its git directory.
         files.attach()
-        await update_unedited(files, checkpoint.base, checkpoint.commit)
+        # Files that are back at the base are restored, because a hook's stash is deleted with its git directory.
+        # After a kill, the user has had time to revert them on purpose.
+        if has_stash or not is_after_kill:
+            await update_unedited(files, checkpoint.base, checkpoint.commit)
+        new_paths = set(await _list_untracked(files)).difference(checkpoint.untracked)
+        await asyncio.to_thread(_delete_copied_scripts, files, new_paths)
     else:
         await files.move_to(checkpoint.commit)
         for path in set(await _list_untracked(files)).difference(checkpoint.untracked):
             await asyncio.to_thread(erase, files.path / path)
     await asyncio.to_thread(_restamp_setup_files, files, checkpoint)
     file.unlink()
+
+
+def _delete_copied_scripts(files: WorktreeDirectory, new_paths: Iterable[str]) -> None:
+    """Delete the hooks' files that were copied from the user's checkout, so that they do not join the change."""
+    for path in new_paths:
+        copy = files.path / path
+        with suppress(OSError):  # the checkout has no such file
+            if not copy.is_symlink() and filecmp.cmp(copy, files.checkout.top / path, shallow=False):
+                copy.unlink()
 
 
 def _restamp_setup_files(files: WorktreeDirectory, checkpoint: WorktreeCheckpoint) -> None:

@@ -20,6 +20,7 @@ from claudebench.work.files import erase, read_small
 from claudebench.work.git import format_setting
 from claudebench.work.sandbox.git_view import COPIED_FILES, STORAGE
 from claudebench.work.sandbox.policy import Mount
+from claudebench.work.worktrees.hooks.checkpoint import find_hook_git_dir
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
 
 if TYPE_CHECKING:
@@ -91,9 +92,7 @@ class PrivateRepository:
 
     @property
     def _git_dir(self) -> Path:
-        """Where the git directory is stored. A sandbox mounts it, so that git outside never reads a hook's settings."""
-        sandbox = self.files.sandbox
-        return sandbox.folder / "hook-git" if sandbox else self.files.path / ".git"
+        return find_hook_git_dir(self.files)
 
     def _list_mounts(self, hook: CommitHook) -> list[Mount]:
         """Return what a hook needs in a sandbox: its git directory, and the user's hooks outside the checkout."""
