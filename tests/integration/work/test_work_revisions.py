@@ -331,3 +331,20 @@ async def test_review_revises_a_task_that_requires_the_sandbox(
             await asyncio.wait([revising])
 
     assert "time limit" in str((await backlog.get("t-1"))["error"])
+
+
+async def test_a_new_message_replaces_that_of_both_commits(backlog: Backlog) -> None:
+    """If a correction could not be folded into its change, neither commit keeps the rejected subject."""
+    reword = "echo 'Commit message:'; echo 'fix: correct the list'"
+    await backlog.add(f"if [ -e ~/go ]; then {reword}; elif rejected; then echo 3 > list; else echo 1 > list; fi")
+    await backlog.add("echo 2 > list")
+    await backlog.work()
+    await backlog.reject("t-1")
+    await backlog.work()
+    backlog.release()
+    await backlog.reject("t-1")
+
+    assert await backlog.work() == 0
+
+    subjects = git(backlog.shop, "log", "--reverse", "--format=%s", f"main..{LANDED}").splitlines()
+    assert subjects == ["fix: correct the list", "Change the shop", "fix: correct the list (follow-up)"]

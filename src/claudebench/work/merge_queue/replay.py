@@ -7,6 +7,7 @@ import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.work.commit_message import without_task_trailer, write_message
 from claudebench.work.git import OWN_IDENTITY, GitError
 from claudebench.work.merge_queue.refs import NO_PROMPTS, MergeQueuePaused
 from claudebench.work.merging.three_way import MergedTree, cherry_pick, merge, without_paths
@@ -80,6 +81,9 @@ class Replayer:
         trees = [await self.tree_of(base), *(step.tree for step in steps)]  # step N leads from tree N to tree N + 1
         deleted = await self.list_paths(trees[-2], trees[-1], status="D")
         steps = list(steps)
+        if trees[-2] == trees[-1]:  # only the message is new, and it describes the whole change
+            first = steps[positions[0]]
+            steps[positions[0]] = first._replace(source=_with_message(first.source, steps[-1].source.message))
         for position in positions:
             added = await self.list_paths(trees[position], trees[position + 1], status="A")
             if withdrawn := sorted(added & deleted):
@@ -172,6 +176,12 @@ class Committer(NamedTuple):
                 f"A commit cannot be signed without a prompt ({str(error) or 'no reply'}). "
                 "Unlock your key, or turn off commit.gpgSign in this repository."
             ) from None
+
+
+def _with_message(commit: SeriesCommit, message: str) -> SeriesCommit:
+    """Return a commit that is to be written again, with another revision's message and its own trailer."""
+    own_message = write_message(without_task_trailer(message), commit.task_id, commit.change_id, commit.revision)
+    return replace(commit, id="", message=own_message)
 
 
 def top_of(base: str, commits: Sequence[SeriesCommit]) -> str:

@@ -122,9 +122,9 @@ class SeriesView:
         return parents != expected or bool(self.removals)
 
     def find_rewritable(self, change_id: str) -> SeriesCommit | None:
-        """Return a change's last commit in the series, if a revision may replace it."""
+        """Return a change's first commit in the series, if a revision may replace it."""
         change = self.changes.get(change_id)
-        return change.commits[-1] if change else None
+        return change.commits[0] if change else None
 
     def group(self, commits: Iterable[SeriesCommit]) -> dict[str, SeriesChange]:
         """Return the changes to which commits belong, by id."""

@@ -53,9 +53,9 @@ class PullBranchView(SeriesView):
         return all(commit.id in recorded and not commit.is_merge for commit in self.trial.commits)
 
     def find_rewritable(self, change_id: str) -> SeriesCommit | None:
-        """Return a change's last commit on the branch, unless somebody else has pushed to it."""
+        """Return a change's first commit on the branch, unless somebody else has pushed to it."""
         commits = [commit for commit in self.trial.commits if commit.change_id == change_id]
-        return commits[-1] if commits and self.has_only_own_commits else None
+        return commits[0] if commits and self.has_only_own_commits else None
 
     def group_submitted(self, commits: Sequence[SeriesCommit]) -> list[SeriesChange]:
         """Return the changes of this series' tasks among some commits. Anybody can write another trailer."""
