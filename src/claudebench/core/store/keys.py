@@ -423,10 +423,10 @@ KEYS: dict[str, Key] = {
         ),
         Key(
             "retrypolicies",
-            "retry_policies",
+            "retry_policies:{member}",
             "hash",
-            "The defaults of scheduled tasks: `TYPE~MEMBER` -> the retry policy (JSON) with which that user's worker "
-            "last registered the type. At most 10,000.",
+            "The defaults of a user's scheduled tasks: task type -> the retry policy (JSON) with which one of their "
+            "workers last registered it. At most 2,000. The owner's `member` is empty.",
         ),
         Key(
             "pause",

@@ -121,11 +121,18 @@ class InstanceStore:
         `retry_policies` replace the stored ones for all types of the instance.
         """
         doc = check_size("metadata", _encode(spec), model.DOC_MAX)
-        member = member_of(origin.actor)
         declared = retry_policies or {}
-        policies = {f"{type_}~{member}": _encode(declared.get(type_, {})).decode() for type_ in spec.types}
+        policies = {type_: _encode(declared.get(type_, {})).decode() for type_ in spec.types}
         position, incarnation, boot, released, held = await self.connection.change(
-            REGISTER, origin, doc, spec.script_roles, spec.capacity, *spec.timeouts_ms, boot_id, _encode(policies)
+            REGISTER,
+            origin,
+            doc,
+            spec.script_roles,
+            spec.capacity,
+            *spec.timeouts_ms,
+            boot_id,
+            member_of(origin.actor),
+            _encode(policies),
         )
         result = model.RegisterResult(
             registered=True,

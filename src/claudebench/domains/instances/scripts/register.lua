@@ -3,27 +3,27 @@
 -- flags  allow-oom
 -- uses  deadline sweep attempts ownership event refuse
 -- KEYS  inst held alive offline retrypolicies
--- ARGV  given_ms actor meta doc roles capacity dead_after_ms heartbeat_timeout_ms boot_id policies
--- `policies` is a JSON object with up to 256 fields of `retrypolicies`. The value '{}' deletes a field.
+-- ARGV  given_ms actor meta doc roles capacity dead_after_ms heartbeat_timeout_ms boot_id member policies
+-- `policies` is a JSON object with the retry policies of up to 256 task types. The value '{}' deletes a policy.
 -- Returns {position, incarnation, boot id, {released n, ...}, {held n, epoch, lease_ms, ...}}; fails with LIMIT if the
 -- workspace has too many instances or policies. It works in a full store, so that a restarted worker can finish tasks.
 -- Without a boot id, a restart looks like a reconnect. The actor keeps its tasks, but those in progress get a lease, so
 -- that they become free if the process that worked on them has ended.
 local HELD_MAX = 1000
 local INSTANCES_MAX = 10000
-local POLICIES_MAX = 10000
+local POLICIES_MAX = 2000
 local UNCONFIRMED_MS = 600000
 local record = redis.call('HMGET', k_inst(actor), 'incarnation', 'bootId', 'offline')
 local last_incarnation, last_boot_id, was_offline = unpack(record)
 local is_new = not last_incarnation
 
-local policy_by_field = cjson.decode(policies)
+local policy_by_type = cjson.decode(policies)
 local added = 0
-for field, policy in pairs(policy_by_field) do
-  if policy ~= '{}' then added = added + 1 - redis.call('HEXISTS', k_retrypolicies, field) end
+for task_type, policy in pairs(policy_by_type) do
+  if policy ~= '{}' then added = added + 1 - redis.call('HEXISTS', k_retrypolicies(member), task_type) end
 end
-if added > 0 and redis.call('HLEN', k_retrypolicies) + added > POLICIES_MAX then
-  return refuse(LIMIT, 'the workspace has retry policies for too many task types; use another workspace',
+if added > 0 and redis.call('HLEN', k_retrypolicies(member)) + added > POLICIES_MAX then
+  return refuse(LIMIT, 'you have registered retry policies for too many task types; reuse some of their names',
     'reason', 'retry_policies', 'limit', POLICIES_MAX)
 end
 
@@ -60,11 +60,11 @@ for _, n in ipairs(redis.call('ZRANGE', k_held(actor), 0, HELD_MAX - 1)) do
   end
 end
 
-for field, policy in pairs(policy_by_field) do
+for task_type, policy in pairs(policy_by_type) do
   if policy == '{}' then
-    redis.call('HDEL', k_retrypolicies, field)
+    redis.call('HDEL', k_retrypolicies(member), task_type)
   else
-    redis.call('HSET', k_retrypolicies, field, policy)
+    redis.call('HSET', k_retrypolicies(member), task_type, policy)
   end
 end
 
