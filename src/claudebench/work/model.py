@@ -36,6 +36,7 @@ SHORT_BYTES_MAX = 2_000  # for comments, and the summaries of dependencies
 NAMES_SHOWN = 5
 OUTPUT_LINES_SHOWN = 15
 FAILURE_LINES_SHOWN = 15
+FIRST_WORD = re.compile(r"\A\S{0,500}")
 FAILURE_SIGN = re.compile(
     r"\bnot ok\b|\bFAIL(ED|URE)?\b|\*\*\*Failed|(Error|ERROR|\berror)( [A-Z]+\d+|\[\w+\])?:|[✗✘✕✖]"
 )
@@ -238,6 +239,12 @@ def fit(text: str, bytes_max: int, *, keep_end: bool = False) -> str:
         length = len(text) * bytes_max // size  # an estimate, because characters differ in size
         text = text[len(text) - length :] if keep_end else text[:length]
     return text
+
+
+def keep_last_words(text: str, bytes_max: int) -> str:
+    """Truncate a text as `fit` does with `keep_end`, but not inside a word: half a secret would not be masked."""
+    end = fit(text, bytes_max, keep_end=True)
+    return end if len(end) == len(text) else FIRST_WORD.sub("", end)
 
 
 def looks_like_failure(line: str) -> bool:

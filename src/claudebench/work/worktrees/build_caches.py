@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote_to_bytes
 from claudebench.work.files import erase
 
 if TYPE_CHECKING:
+    from claudebench.work.model import CheckResult
     from claudebench.work.worktrees.directory import WorktreeDirectory
 
 UNTAGGED_CACHES = frozenset({".gradle", ".turbo", ".parcel-cache", ".zig-cache", "zig-cache", ".ccache"})
@@ -56,6 +57,17 @@ class BuildCaches:
                             path.parent.mkdir(exist_ok=True)
                         cache.rename(path)
         self.discard()
+
+    async def end_check(self, result: CheckResult | None, *, was_interrupted: bool) -> None:
+        """Record how a check has ended; None means aborted. `was_interrupted` is about the check before it.
+
+        An interrupted check can leave a half-written cache. If the next one fails, its second try gets no caches.
+        """
+        files = self._files
+        if result and result.has_failed and was_interrupted:
+            await self.set_aside([file.path for file in await files.list_files("--directory") if file.is_untracked])
+            await asyncio.to_thread(self.discard)
+        files.save(is_interrupted=not result or result.timed_out)
 
     def discard(self) -> None:
         """Delete the caches that were set aside."""

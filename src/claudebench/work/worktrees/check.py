@@ -10,7 +10,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from claudebench.work.check_summary import SummarySearch, shows_tests
-from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, fit
+from claudebench.work.model import CHECK_BYTES_MAX, CheckResult, keep_last_words
 from claudebench.work.programs.process import run_program
 from claudebench.work.worktrees.failure_lines import FailureLines
 from claudebench.work.worktrees.plain_output import PlainOutput
@@ -85,7 +85,7 @@ async def run_shell(
     if code == NOT_FOUND:
         add(f"[ClaudeBench: {NOT_FOUND_HINT}]\n".encode())
     summary.add(plain.finish())
-    output = fit(plain.tail.decode(errors="replace").strip(), CHECK_BYTES_MAX, keep_end=True)
+    output = keep_last_words(plain.tail.decode(errors="replace"), CHECK_BYTES_MAX).strip()
     has_tests = summary.has_found or shows_tests(output)
     if code:
         output = failures.put_above(output)

@@ -67,7 +67,10 @@ async def check_commit(
             return failure
     await asyncio.to_thread(caches.put_back)
 
+    was_interrupted = files.record.is_interrupted
+    files.save(is_interrupted=True)
     result = await _run_unless_aborted(files, progress.begin("check", on_output), abort_on)
+    await caches.end_check(result, was_interrupted=was_interrupted)
     differences = await tracked.compare()
     changed = [file.path for file in differences if file.is_modified]
     if changed:

@@ -84,6 +84,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
         port: the value of `PORT` for the worktree's programs.
         is_trimmed: whether its dependencies and caches have been deleted since the last setup.
         is_sandboxed: whether its programs have run in a sandbox.
+        is_interrupted: whether its last check has not ended by itself, and may have left half-written caches.
     """
 
     created_at: str = ""
@@ -100,6 +101,7 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
     port: int = 0
     is_trimmed: bool = False
     is_sandboxed: bool = False
+    is_interrupted: bool = False
     state: RoundState = msgspec.field(default_factory=RoundState)
     format: int = RECORD_FORMAT
 

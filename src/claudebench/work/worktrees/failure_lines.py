@@ -6,7 +6,7 @@ import re
 
 import msgspec
 
-from claudebench.work.model import CHECK_BYTES_MAX, fit, looks_like_failure
+from claudebench.work.model import CHECK_BYTES_MAX, fit, keep_last_words, looks_like_failure
 
 LINES_MAX = 20
 LINE_BYTES_MAX = 200
@@ -42,7 +42,7 @@ class FailureLines:
         if not self._list_missing(end):
             return end
         # The lines take the place of the start of `end`, which can have further failures.
-        shorter = fit(end, CHECK_BYTES_MAX - _size(_frame(self._lines)), keep_end=True)
+        shorter = keep_last_words(end, CHECK_BYTES_MAX - _size(_frame(self._lines)))
         return _frame(self._list_missing(shorter)) + shorter
 
     def _keep(self, line: str) -> None:
@@ -56,7 +56,7 @@ class FailureLines:
 
 
 def _decode(line: bytes) -> str:
-    return line[:SEARCHED_BYTES_MAX].decode(errors="replace").strip()
+    return line.strip()[:SEARCHED_BYTES_MAX].decode(errors="replace")
 
 
 def _shorten(line: str) -> str:

@@ -196,6 +196,25 @@ async def test_build_caches_survive_but_no_output_or_packages(shop: Path) -> Non
         assert set(result.output.split()) == {f"./{folder}/made" for folder in kept}
 
 
+async def test_long_output_is_not_cut_inside_a_word(shop: Path) -> None:
+    """The rest of a token would escape masking."""
+    token = "0123456789" * 4
+    result = await check(shop, f"echo FAILED first; for n in $(seq 1000); do echo {token}; done; false")
+
+    assert {word for word in result.output.split() if word.isdecimal()} == {token}
+
+
+async def test_a_half_written_cache_fails_only_one_check(shop: Path) -> None:
+    """After an interrupted check, a failure discards the build caches."""
+    build = "mkdir -p target; touch target/CACHEDIR.TAG; ! test -e target/half"
+
+    interrupted = await check(shop, f"{build}; touch target/half; sleep 600", timeout_s=2)
+    results = [await check(shop, build), await check(shop, build)]
+
+    assert interrupted.timed_out
+    assert results[1].state == "passed"
+
+
 async def test_a_build_cache_notices_each_step_of_a_bisection(shop: Path) -> None:
     """That holds even for a tool that compares times in whole seconds."""
     is_fresh = '[ "$(date -r src/shop.py +%s)" = "$(cat out/time)" ] 2> /dev/null'
