@@ -181,7 +181,7 @@ async def test_a_foreign_address_is_a_usage_error(tmp_path: Path) -> None:
         tmp_path, "up", "--host", "192.0.2.1", "--port", "0", CLAUDEBENCH_DATA_DIR=data, CLAUDEBENCH_TOKEN=token
     )
 
-    assert (result.code, "claudebench up --host" in result.err) == (USAGE, True)
+    assert (result.code, "claudebench up --detach --host" in result.err) == (USAGE, True)
 
 
 async def test_an_unreachable_server_is_exit_code_3(tmp_path: Path) -> None:

@@ -71,7 +71,7 @@ async def test_the_demo_succeeds_and_runs_no_code_of_the_directory(repository: P
     assert sorted(summary["commits"]) == ["t-1", "t-2", "t-3", "t-4", "t-5", "t-6"]
     task_events = [(event["id"], event["event"]) for event in summary["events"] if "id" in event]
     setbacks = [(task_id, name) for task_id, name in task_events if name not in ("started", "repairing", "landed")]
-    assert setbacks == [("t-2", "conflict"), ("t-3", "check failed")]
+    assert setbacks == [("t-1", "hook failed"), ("t-2", "conflict"), ("t-3", "check failed")]
 
 
 async def test_a_project_selects_the_workspace_of_commands(shared: Server, repository: Path) -> None:

@@ -45,7 +45,7 @@ class QueueFault(NamedTuple):
     first_seed: int
 
 
-async def pass_without_check(checker: TreeChecker, commit: str, description: str) -> CheckResult:
+async def pass_without_check(checker: TreeChecker, commit: str, description: str, **_options: object) -> CheckResult:
     is_rebuild = "main with" in description
     return CheckResult("passed") if is_rebuild else await _decide(checker, commit, description)
 
