@@ -17,7 +17,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 async def test_the_agent_writes_the_message(backlog: Backlog) -> None:
     """The agent sees the maintainers' subjects. Its summary or its own commit is the message, also after a repair."""
-    for subject in ("fix: round prices (#12)", "docs: explain prices"):
+    for subject in ("fix: round prices (#12)", "Squashed without a type", "docs: explain prices", "ci: test prices"):
         git(backlog.shop, "commit", "--allow-empty", "--signoff", "-m", subject)
     for _ in range(101):
         git(backlog.shop, "commit", "--allow-empty", "--author", "renovate[bot] <bot@example.com>", "-m", "Bump it")
@@ -29,6 +29,7 @@ async def test_the_agent_writes_the_message(backlog: Backlog) -> None:
 
     subjects = git(backlog.shop, "log", "--reverse", "--format=%s", f"main..{LANDED}").splitlines()
     assert subjects == ["feat: add a", "feat: add b", "Change the shop"]
+    assert "Squashed" not in backlog.prompt("t-1")
     assert "feat: add a" in (await backlog.review("t-1")).out
     prompt = backlog.prompt("t-2")
     assert "- docs: explain prices\n- fix: round prices\n" in prompt

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from claudebench.work.commit_message import SUBJECT_LENGTH_MAX, CommitStyle
+from claudebench.work.commit_message import CONVENTIONAL_SUBJECT, SUBJECT_LENGTH_MAX, CommitStyle
 from claudebench.work.merge_queue.commit_log import read_log
 
 if TYPE_CHECKING:
     from claudebench.work.git import Git
 
 COMMITS_READ = 1_000  # bots can make hundreds in a row
+SUBJECTS_COMPARED = 40
 SUBJECTS_SHOWN = 8
 BOT = re.compile(r"\bbot\b|dependabot|renovate|github-actions", re.IGNORECASE)
 PULL_REQUEST_NUMBER = re.compile(r" \(#\d+\)$")  # the Git host adds it, and an agent would invent one
@@ -23,7 +24,10 @@ async def read_style(git: Git, target: str) -> CommitStyle:
     commits = [commit for commit in commits if not BOT.search(commit.author["GIT_AUTHOR_NAME"])]
     # People's commits come first, so that agents do not learn from their own mistakes.
     commits.sort(key=lambda commit: bool(commit.trailers("Task")))
-    examples = [commit for commit in commits if _is_example(commit.subject)][:SUBJECTS_SHOWN]
+    candidates = [commit for commit in commits if _is_example(commit.subject)][:SUBJECTS_COMPARED]
+    conventional = [commit for commit in candidates if CONVENTIONAL_SUBJECT.match(commit.subject)]
+    # A squash on the Git host passes no hook, so such a project also has subjects that its own rules refuse.
+    examples = (conventional if len(conventional) > len(candidates) / 2 else candidates)[:SUBJECTS_SHOWN]
     subjects = dict.fromkeys(PULL_REQUEST_NUMBER.sub("", commit.subject) for commit in examples)
 
     sign_off = ""
