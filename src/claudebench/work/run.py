@@ -530,6 +530,8 @@ async def _describe_loss(client: AsyncClient, job: Job) -> tuple[str, str]:
             return "rejected", "it returns to its agent"
         if change["state"] == ChangeState.EVICTED:
             return "released", "its change was evicted"
+        if change["state"] == ChangeState.DROPPED:
+            return "cancelled", "its change was dropped"
     return CANCELLED["lost"]
 
 

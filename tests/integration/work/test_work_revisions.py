@@ -131,6 +131,7 @@ async def test_a_drop_ends_the_running_check(backlog: Backlog, first_try: str) -
         assert not psutil.pid_exists(check_pid)
 
     assert backlog.files == ["list", "wanted"]
+    assert backlog.texts("cancelled") == ["its change was dropped"]
 
 
 async def test_the_dependant_of_a_dropped_change_is_reported_as_waiting(backlog: Backlog) -> None:
