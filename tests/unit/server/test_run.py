@@ -26,5 +26,5 @@ def test_a_port_is_used_by_one_server(tmp_path: Path) -> None:
     """While a server starts, no other process can take its port."""
     with closing(_listen(Settings(port=0, data_dir=tmp_path))) as listener:
         settings = Settings(port=listener.getsockname()[1], data_dir=tmp_path)
-        with pytest.raises(SettingsError, match="claudebench up --port"):
+        with pytest.raises(SettingsError, match="claudebench up --detach --port"):
             _listen(settings)
