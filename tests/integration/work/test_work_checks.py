@@ -28,6 +28,19 @@ async def test_one_flaky_failure_is_only_reported(backlog: Backlog, condition: s
     assert "at the second try" in backlog.texts(event)[0]
 
 
+async def test_a_slow_check_is_not_repeated_at_the_next_start(backlog: Backlog) -> None:
+    """It is repeated once its pass is old, and a quick check is always repeated."""
+    check = "echo >> ~/checks"
+    counts = []
+    for quick_s, recent_s in ((0, 3_600), (0, 3_600), (0, 0), (600, 3_600)):
+        backlog.constants["claudebench.work.merge_queue.checks.QUICK_CHECK_S"] = quick_s
+        backlog.constants["claudebench.work.merge_queue.checks.RECENT_PASS_S"] = recent_s
+        await backlog.work(check=check)
+        counts.append((backlog.home / "checks").read_text().count("\n"))
+
+    assert counts == [1, 1, 2, 3]
+
+
 async def test_with_a_slow_check_the_agent_runs_only_affected_tests(backlog: Backlog) -> None:
     """The check at the worker's start is measured, so this holds for the first prompt."""
     backlog.constants["claudebench.work.prompts.SLOW_CHECK_S"] = 0.1

@@ -25,6 +25,8 @@ TRIES = 2
 RULES_VERSION = 2  # raise it when a pass must meet a new condition, so that earlier passes no longer count
 SANDBOX_SWITCHED_ON = "The sandbox was switched on after this `work` or `review` had started. Start it again."
 FLAKY_BYTES_MAX = 2_000
+QUICK_CHECK_S = 20  # a worker that starts repeats a quicker check, however recently it has passed
+RECENT_PASS_S = 3_600
 
 
 class CheckedCommit(NamedTuple):
@@ -92,6 +94,15 @@ class TreeChecker:
             result = await self.try_once(commit, f"{description}, second try" if failures else description, abort_on)
             if not result.has_failed:
                 return result
+
+    async def has_recent_pass(self, commit: str) -> bool:
+        """Return whether a slow check has passed here so recently that a worker can start without repeating it."""
+        digest = await self.digest(commit)
+        result = self._results.get(digest)
+        if not result or result.has_failed or result.seconds < QUICK_CHECK_S:
+            return False
+        self.usual_s = result.seconds
+        return 0 <= self._results.read_age_s(digest) < RECENT_PASS_S
 
     async def decide_again(self, commit: str, description: str) -> CheckResult:
         """Decide without trusting an earlier pass. This detects a broken environment, such as a stopped database."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import os
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Generic, TypeVar
 
@@ -29,6 +31,13 @@ class LocalNotes(Generic[T]):
             return msgspec.json.decode(self._path(key).read_bytes(), type=self._type)
         except (FileNotFoundError, msgspec.DecodeError):
             return None
+
+    def read_age_s(self, key: str) -> float:
+        """Return the time since a note was written. It is infinite if there is none."""
+        try:
+            return time.time() - self._path(key).stat().st_mtime
+        except FileNotFoundError:
+            return math.inf
 
     def put(self, key: str, note: T) -> None:
         """Add or replace a note atomically."""

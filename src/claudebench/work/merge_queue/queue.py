@@ -190,7 +190,8 @@ class MergeQueue:
         plan = await self.planner.plan(view)
         commits = await self.replayer.write(view.tips.target, plan.steps)
         top = top_of(view.tips.target, commits)
-        if not trial or trial.commit != top:
+        is_tried = trial is not None and trial.commit == top
+        if not is_tried and not await self.checks.has_recent_pass(top):
             await self.checks.decide_again(top, self.planner.describe(view, commits))
         return await self.rebuild()
 

@@ -112,7 +112,8 @@ class PullRequestBranches:
         if trial:
             await queue.checks.record(trial.commit, trial.result)
         is_tried = trial is not None and trial.commit == target
-        return await queue.planner.require_passing_target(target, trusts_earlier_pass=is_tried)
+        is_trusted = is_tried or await queue.checks.has_recent_pass(target)
+        return await queue.planner.require_passing_target(target, trusts_earlier_pass=is_trusted)
 
     async def _forget_ended(self, queue: MergeQueue) -> None:
         """Remove this clone's refs and locks of the pull requests whose end another machine has handled."""
