@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import hashlib
 import os
 import re
@@ -394,12 +395,20 @@ def _refuses_commits(output: str) -> bool:
 
 
 def _read_clone_id(state_dir: Path) -> str:
-    """Return this clone's random id. It is the target of a symbolic link, because creating one is atomic."""
+    """Return this clone's random id. Processes that start together agree on it."""
     state_dir.mkdir(exist_ok=True)
-    link = state_dir / "clone-id"
-    with suppress(FileExistsError):
-        link.symlink_to(os.urandom(8).hex())
-    return link.readlink().name
+    file = state_dir / "clone-id"
+    if file.is_file():
+        return file.read_text()
+    with (state_dir / "clone-id.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not file.is_file():
+            # An earlier version used a link to nothing, which breaks tools that search the checkout, such as gulp.
+            clone_id = file.readlink().name if file.is_symlink() else os.urandom(8).hex()
+            temporary = state_dir / "clone-id.new"
+            temporary.write_text(clone_id)
+            temporary.replace(file)
+    return file.read_text()
 
 
 @asynccontextmanager
