@@ -121,6 +121,7 @@ class SharedCheckout:
         self.log: list[str] = []
         self.seen: Counter[str] = Counter()
         self.doubled: set[str] = set()
+        self.undone: set[ModelCall] = set()  # the calls that were undone together with others
         for path in self.random.sample(PATHS, 8):
             self.act(ModelCall(), "create", path)
 
@@ -225,11 +226,15 @@ class SharedCheckout:
         self.check_steps(done, before, after)
         if self.version == version:
             assert done.steps == preview.steps, "the preview is what happens"
-        if self.version == version and not set(calls) & set(self.open):  # only its end confirms the work of a call
+        # Only its end confirms the work of a call. A call that was undone with others is not undone again, even if
+        # their changes of a path cancelled out, so that the first undo left that path alone.
+        if self.version == version and not set(calls) & {*self.open, *self.undone}:
             self.check_taken_back(calls, before, after)
         self.seen.update(["undos", *(each.action for each in done.steps)])
         if not done.undo_id:
             return None
+        if len(calls) > 1:
+            self.undone.update(calls)
         self.calls.append(ModelCall(id=done.undo_id))
         self.record(self.calls[-1])
         return done.undo_id, before
@@ -321,12 +326,14 @@ class SharedCheckout:
             if not old and any(each.startswith(f"{path}/") for each in after):
                 continue  # a directory for something that has come back
             own = [each for each in self.changes if each.path == path and each.call in calls]
-            if not old and any(call.overlaps for call in calls):
+            reverted = list(own)
+            is_free = not old or any(not each.old for each in own)  # or the undo removes what the calls have put there
+            if is_free and any(call.overlaps for call in calls):
                 # A deletion of uncertain authorship is reverted too, because that destroys nothing.
-                own += [each for each in self.changes if each.path == path and each.call.overlaps]
+                reverted += [each for each in self.changes if each.path == path and each.call.overlaps]
             for key in ModelChange(ModelCall(), path, old, new).aspects:
                 assert key not in old or any(each.new.get(key) == old[key] for each in own), f"{path} lost {key}"
-                assert key not in new or any(each.old.get(key) == new[key] for each in own), f"{path} got {key}"
+                assert key not in new or any(each.old.get(key) == new[key] for each in reverted), f"{path} got {key}"
 
     def check_steps(self, plan: UndoPlan, before: Tree, after: Tree) -> None:
         """Each changed path is in a step that writes, and exactly those steps have changed their path."""
