@@ -127,7 +127,8 @@ async def add_backlog(client: RawClient) -> None:
     """Add t-1 to t-7: two that have landed, and one of each other kind that the server knows."""
     summary = "Added is_slug, which compares a text with its own slug. An empty text is no slug."
     warnings = ["Tests are removed, so the check covers less: tests/test_slug.py (1)"]
-    await add_landed(client, "Add is_slug", sample_change(summary=summary, warnings=warnings))
+    message = f"slug: add is_slug\n\n{summary}\n\nTask: t-1 (4354a4c46406.1)"
+    await add_landed(client, "Add is_slug", sample_change(summary=summary, message=message, warnings=warnings))
     summary = "The new option replaces the hyphen. The default is unchanged."
     files = [{"path": "src/slug.py", "added": 2, "deleted": 2}]
     change = sample_change(summary=summary, agent="codex", diff=SEPARATOR_DIFF, files=files, fileCount=1, added=2)
