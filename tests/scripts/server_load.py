@@ -61,6 +61,7 @@ class ServerLoad:
         self.claims: Counter[tuple[str, int]] = Counter()
         self.errors: list[BaseException] = []
         self._ending = False
+        self._creator_count = creators
         self._names = [*(f"creator-{at}" for at in range(creators)), *(f"worker-{at}" for at in range(workers))]
         self._running: list[asyncio.Task[None]] = []
 
@@ -92,6 +93,8 @@ class ServerLoad:
     async def finish(self) -> Snapshot:
         """Stop creating tasks, wait until all are completed, and check that no acknowledged change was lost."""
         self._ending = True
+        # A creation that is still on its way would add a task after the queue was found empty.
+        await asyncio.gather(*self._running[: self._creator_count])
         async with self.server.client() as client:
             await eventually(lambda: self._broken() or _is_worked_off(client))
         await self.__aexit__()
