@@ -225,7 +225,7 @@ class SharedCheckout:
         self.check_nothing_is_lost(calls, before, after)
         self.check_steps(done, before, after)
         if self.version == version:
-            assert done.steps == preview.steps, "the preview is what happens"
+            assert done.steps == preview.steps, f"the preview is what happens: {preview.steps}"
         # Only its end confirms the work of a call. A call that was undone with others is not undone again, even if
         # their changes of a path cancelled out, so that the first undo left that path alone.
         if self.version == version and not set(calls) & {*self.open, *self.undone}:

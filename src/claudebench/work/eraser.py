@@ -79,7 +79,7 @@ def list_discarded(worktrees_dir: Path) -> set[Path]:
 
 def _erase_discarded(worktrees_dir: Path, lock: int) -> None:
     tried: set[Path] = set()
-    # The list is read after each unlocking, because `start_eraser` relies on whoever has the lock.
+    # Read the list again after unlocking: a folder that was discarded during the lock has started no other eraser.
     while paths := list_discarded(worktrees_dir) - tried:
         if not _try_to_lock(lock):
             return
