@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from tests.support.undo_requests import LocalSnapshots
 
@@ -28,7 +28,7 @@ from claudebench.undo.model import CallStart, UndoSelection
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from claudebench.undo.model import UndoPlan
+    from claudebench.undo.model import EndedCall, UndoPlan
 
 AGENTS = ("ada", "bob", "cy")
 TASKS = ("t-1", "t-2", "t-3", "t-4")
@@ -172,12 +172,22 @@ class SharedCheckout:
                     self.act_at_random(call)
                 elif self.find_first_missing(path) == call.reserved:
                     self.act(call, "edit" if path in self.tree else "create", path)
-            if ended := (yield from self.requests.end(agent)):
+            if ended := (yield from self.end(agent)):
                 call.id, call.task = ended.id, self.random.choice(TASKS)
                 self.requests.set_task(call.id, call.task)
             self.open.remove(call)
-            self.version += 1
             self.log.append(f"{agent} ends {call.id} {call.task}")
+
+    def end(self, agent: str) -> Generator[None, None, EndedCall | None]:
+        """End a call. Any step can change a preview, because the call's changes are confirmed before the reply."""
+        request = self.requests.end(agent)
+        while True:
+            self.version += 1
+            try:
+                next(request)
+            except StopIteration as reply:
+                return cast("EndedCall | None", reply.value)
+            yield
 
     def type(self) -> Iterator[bool | None]:
         """Change files as the user."""
