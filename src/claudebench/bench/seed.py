@@ -32,11 +32,11 @@ REPLY_TIMEOUT_S = 60.0
 _pack = msgspec.msgpack.Encoder().encode
 
 
-def script_command(script: LuaScript, workspace: str, *arguments: Argument) -> StoreCommand:
+def script_command(script: LuaScript, workspace: str, *arguments: Argument, actor: str = "") -> StoreCommand:
     """Return the command that runs a script, with FCALL or EVALSHA as the server would."""
-    script.check_arity(3 + len(arguments))  # the three common arguments, such as the actor, stay empty
+    script.check_arity(3 + len(arguments))  # each script begins with `given_ms actor meta`
     call = ("FCALL", script.plain.function.name) if script.plain.function else ("EVALSHA", script.sha)
-    return (*call, 1, prefix(workspace), "", "", "", *arguments)
+    return (*call, 1, prefix(workspace), "", actor, "", *arguments)
 
 
 def task_create_command(workspace: str, n: int = 0, priority: int = 50, role: str = "", text: str = "") -> StoreCommand:
@@ -141,20 +141,18 @@ def task_create_commands(workspace: str, count: int, priority: int = 50, role: s
 
 def instance_register_command(workspace: str, instance: str, capacity: int = 1) -> StoreCommand:
     """Return the command that registers an instance without roles for an hour."""
-    return (
-        "EVALSHA",
-        REGISTER.sha,
-        1,
-        prefix(workspace),
-        "",  # given_ms
-        instance,
-        "",  # meta
+    return script_command(
+        REGISTER,
+        workspace,
         b"{}",  # doc
         ",",  # roles
         capacity,
         3_600_000,  # dead_after_ms
         3_600_000,  # heartbeat_timeout_ms
         "",  # boot_id
+        "",  # member
+        b"{}",  # policies
+        actor=instance,
     )
 
 
