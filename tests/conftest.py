@@ -16,6 +16,7 @@ import pytest
 import pytest_asyncio
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
+from hypothesis.internal.conjecture import providers
 from tests.scripts.private_store import private_store
 from tests.support import leftovers, stores, time_limit
 from tests.support.fork_launcher import ForkLauncher
@@ -84,6 +85,10 @@ def _configure_hypothesis(*, is_soak: bool) -> None:
         suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("claudebench")
+    # Hypothesis also draws the literals of all imported local modules, and has no setting against that. The examples of
+    # a seed would change with each edit of the source, and with the tests that ran earlier in the process.
+    no_constants = providers._local_constants
+    providers._get_local_constants = lambda: no_constants
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
