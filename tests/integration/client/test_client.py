@@ -186,9 +186,11 @@ async def test_a_shared_request_ends_for_each_call_by_itself(sent: list[int]) ->
         writer.close()
 
     async with await asyncio.start_server(ignore, "127.0.0.1", 0) as silent:
-        client = AsyncClient(f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}", workspace="", token="")
+        url = f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}"
+        # A shared request has the deadline of its first call. A later call could use the rest of its time for a retry.
+        client = AsyncClient(url, workspace="", token="", retries=False)
         first, second, third = (asyncio.create_task(client.task.create(text)) for text in "abc")
-        hurried = asyncio.gather(*(client.task.create(text, timeout_s=0.5) for text in "de"), return_exceptions=True)
+        hurried = asyncio.gather(*(client.task.create(text, timeout_s=2) for text in "de"), return_exceptions=True)
         await eventually(lambda: sorted(sent) == [1, 2, 2])
         second.cancel()
         errors = await hurried
