@@ -16,7 +16,6 @@ import resource
 import struct
 from contextlib import contextmanager, suppress
 from functools import cache, partial
-from itertools import islice
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -28,7 +27,6 @@ F_OFD_GETLK = 36
 F_OFD_SETLK = 37
 RLIMIT_LOCKS = 10
 UNMARKED_LIMIT = 1_000  # low, so that an administrator's limit is not taken for the mark
-SANDBOX_FILES_MAX = 64
 
 
 @contextmanager
@@ -67,16 +65,18 @@ def sandbox_mark() -> int:
 def find_outside_sockets(inodes: Collection[int]) -> set[int]:
     """Return the sockets among `inodes` that a process outside all sandboxes holds. This can take 0.1 s."""
     wanted = {f"socket:[{inode}]": inode for inode in inodes}
-    outside = set()
+    outside: set[int] = set()
     pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - faster
     for pid in sorted(pids, reverse=True):  # most clients have just started
         # The open folder never refers to a later process with the same id.
         with suppress(OSError), _open_folder(f"/proc/{pid}") as process:
-            # A match in a sandbox only ends the search early, so its files need not all be read.
-            links = _read_open_files(process, None if _is_outside(process) else SANDBOX_FILES_MAX)
-            held = [wanted.pop(link) for link in links if link in wanted]
-            if held and _is_outside(process):  # again, because a starting sandbox may have got its mark meanwhile
-                outside.update(held)
+            if not _is_outside(process):
+                continue
+            held = wanted.keys() & _read_open_files(process)
+            # A child has copies of its parent's sockets until it starts its program. If it has ended or got its mark
+            # meanwhile, it proves nothing, and the search must go on to the parent.
+            if held and _is_outside(process):
+                outside.update(wanted.pop(link) for link in held)
         if not wanted:
             break
     return outside
@@ -91,10 +91,10 @@ def _is_outside(process: int) -> bool:
     return hard_limit == b"unlimited" or int(hard_limit) > sandbox_mark()
 
 
-def _read_open_files(process: int, count_max: int | None) -> list[str]:
+def _read_open_files(process: int) -> list[str]:
     links = []
     with _open_folder("fd", process) as folder, os.scandir(folder) as descriptors:
-        for descriptor in islice(descriptors, count_max):
+        for descriptor in descriptors:
             with suppress(FileNotFoundError):
                 links.append(os.readlink(descriptor.name, dir_fd=folder))
     return links

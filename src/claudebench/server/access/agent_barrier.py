@@ -46,6 +46,19 @@ async def find_calling_session(transport: asyncio.Transport, sessions: SessionDi
 
 def _read_peer_ancestors(connection: ConnectedSocket) -> list[Process]:
     """Return the process at the other end of a connection, followed by its ancestors."""
+    try:
+        return _read_holder_ancestors(connection)
+    except ProcessLookupError:
+        # A child has copies of its parent's sockets until it starts its program, so the client can still be there.
+        return _read_holder_ancestors(connection)
+
+
+def _read_holder_ancestors(connection: ConnectedSocket) -> list[Process]:
+    """Return the first process found that holds the other end of a connection, followed by its ancestors.
+
+    Raises:
+        OSError: the other end is closed, or that process has ended.
+    """
     pid = find_peer_process(connection)
     if not pid:
         return []
