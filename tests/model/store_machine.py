@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import RuleBasedStateMachine, run_state_machine_as_test
 
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.server.app import SCRIPTS
+
+BUG_SEARCH: dict[str, Any] = {"phases": [Phase.generate], "derandomize": True}
+"""Settings to search for a planted bug. The seed is fixed, also in `soak` runs, because a random search can miss."""
 
 
 def run_machine(machine: type[RuleBasedStateMachine], examples: int, length: int, **more: Any) -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests.model.circuit_model import CircuitModel, ModelCall
 from tests.model.planted_bugs import PlantedBug
-from tests.model.store_machine import run_machine
+from tests.model.store_machine import BUG_SEARCH, run_machine
 
 from claudebench.core.resilience import circuit as circuit_module
 from claudebench.core.resilience.circuit import CallResult, Circuits, CircuitState, Permit
@@ -270,7 +270,7 @@ def test_circuits_in_memory_and_in_the_store_match_their_model(store_socket: str
 def test_the_state_machine_finds_a_planted_fault(faulty: type[MemoryTarget]) -> None:
     """The comparison with the model fails for each planted bug."""
     with pytest.raises(AssertionError):
-        run(lambda: [faulty()], 500, phases=[Phase.generate])
+        run(lambda: [faulty()], 500, **BUG_SEARCH)
 
 
 @pytest.mark.soak
@@ -281,7 +281,7 @@ def test_the_state_machine_finds_a_planted_fault_in_a_script(
     """The comparison with the model fails for each planted bug in a script."""
     PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
-        run_both(store_socket, 500, phases=[Phase.generate])
+        run_both(store_socket, 500, **BUG_SEARCH)
 
 
 @pytest.mark.soak

@@ -14,6 +14,7 @@ from hypothesis.errors import Flaky
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from tests.model.cursors_model import CursorsModel
 from tests.model.planted_bugs import PlantedBug
+from tests.model.store_machine import BUG_SEARCH
 from tests.scripts import invariants
 
 from claudebench.core.log.cursors import Cursor, Cursors, PartitionLease
@@ -290,4 +291,4 @@ def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPat
     """The state machine finds each planted bug."""
     PlantedBug(*BUGS[bug]).plant(monkeypatch)
     with pytest.raises((AssertionError, Flaky)):  # when a bug shows depends on the ids that the store assigns
-        run(store_socket, 500, 120, phases=[Phase.generate])
+        run(store_socket, 500, 120, **BUG_SEARCH)

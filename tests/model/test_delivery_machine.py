@@ -9,6 +9,7 @@ from hypothesis import Phase
 from hypothesis.errors import Flaky
 from tests.model.delivery_machine import EFFECT, run
 from tests.model.planted_bugs import PlantedBug
+from tests.model.store_machine import BUG_SEARCH
 
 ROUND = 200
 
@@ -62,4 +63,4 @@ def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPat
     """The state machine finds each planted bug."""
     PlantedBug(*BUGS[bug]).plant(monkeypatch, EFFECT)
     with pytest.raises((AssertionError, Flaky)):  # when a bug shows depends on the ids that the store assigns
-        run(store_socket, 500, 100, phases=[Phase.generate])
+        run(store_socket, 500, 100, **BUG_SEARCH)

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import Phase
 from tests.model.ledger_machine import EXPECTED_ERRORS, run
 from tests.model.planted_bugs import PlantedBug
+from tests.model.store_machine import BUG_SEARCH
 
 from claudebench.errors import ClaudeBenchError, NotFound
 
@@ -45,7 +46,7 @@ def test_a_planted_bug_is_found(store_socket: str, monkeypatch: pytest.MonkeyPat
     """The state machine finds each planted bug."""
     PlantedBug(*BUGS[bug]).plant(monkeypatch)
     with pytest.raises((AssertionError, NotFound)):  # the comparison with the record can miss a task that was deleted
-        run(store_socket, 300, 80, phases=[Phase.generate])
+        run(store_socket, 300, 80, **BUG_SEARCH)
 
 
 def test_expected_errors_are_claudebench_errors() -> None:

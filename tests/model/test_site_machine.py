@@ -12,7 +12,7 @@ from hypothesis import Phase
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from msgspec import Raw, json
-from tests.model.store_machine import run_on_store
+from tests.model.store_machine import BUG_SEARCH, run_on_store
 
 from claudebench.core.rpc.context import Caller, CommandRunner, Context
 from claudebench.domains.coordination import state
@@ -111,7 +111,7 @@ def test_the_site_machine_finds_the_last_writer_wins(store_socket: str, monkeypa
     """The test fails if a new value replaces all others."""
     monkeypatch.setattr(state, "add_value", lambda _, new: [new])
     with pytest.raises(AssertionError):
-        run_on_store(SiteMachine, store_socket, 500, phases=[Phase.generate])
+        run_on_store(SiteMachine, store_socket, 500, **BUG_SEARCH)
 
 
 @pytest.mark.soak

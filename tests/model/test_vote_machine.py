@@ -13,7 +13,7 @@ from hypothesis import Phase
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests.model.planted_bugs import PlantedBug
-from tests.model.store_machine import run_on_store
+from tests.model.store_machine import BUG_SEARCH, run_on_store
 from tests.support.consensus import BOTH_ENGINES, Decisions
 
 from claudebench.core.log.stream import EventLog
@@ -152,7 +152,7 @@ def test_the_vote_machine_finds_a_planted_fault(store_socket: str, monkeypatch: 
     """The comparison with the model fails for each planted bug."""
     PlantedBug(*BUGS[fault]).plant(monkeypatch)
     with pytest.raises(AssertionError):
-        run_on_store(VoteMachine, store_socket, 500, phases=[Phase.generate])
+        run_on_store(VoteMachine, store_socket, 500, **BUG_SEARCH)
 
 
 @pytest.mark.soak
