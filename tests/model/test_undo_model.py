@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import shutil
 from collections import Counter
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.model.undo_git_model import BusyRepository
-from tests.model.undo_model import SharedCheckout
+from tests.model.undo_model import ModelCall, SharedCheckout
 
 from claudebench.undo import merging, watcher
 from claudebench.undo.authors import ChangeAuthors
@@ -80,6 +81,34 @@ def run_seeds(
 def test_random_undos_lose_nothing(tmp_path: Path) -> None:
     """The changes of others stay, the preview is what happens, and the undo of an undo gives the former tree."""
     assert run_seeds(tmp_path, range(4)).keys() >= CHECKED
+
+
+def test_an_overwritten_file_comes_back_after_undos_of_its_rename(tmp_path: Path) -> None:
+    """An undo may remove the copy that an earlier undo made of an overwritten file, which can still be restored."""
+    checkout = SharedCheckout(tmp_path, seed=0)
+    snapshots = checkout.snapshots
+    for path in ("original", "other"):
+        checkout.act(ModelCall(), "create", path)
+    content = (checkout.root / "original").read_text()
+
+    def rename(agent: str, source: str, target: str) -> None:
+        call = ModelCall(agent)
+        snapshots.begin(checkout.root, agent)
+        (checkout.root / source).rename(checkout.root / target)
+        checkout.calls.append(call)
+        checkout.record(call)
+        snapshots.run(checkout.end(agent))
+
+    with closing(snapshots):
+        rename("cy", "original", "renamed")
+        first_undo = snapshots.run(checkout.undo("cy"))
+        assert first_undo
+        undo_id, _ = first_undo
+        rename("ada", "other", "original")
+        for target in (undo_id, "cy", "ada"):
+            snapshots.run(checkout.undo(target))
+
+    assert (checkout.root / "original").read_text() == content
 
 
 @pytest.mark.soak

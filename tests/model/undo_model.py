@@ -50,6 +50,7 @@ class ModelCall:
     reserved: str = ""
     overlaps: bool = False  # with the command of another agent, so the author of its changes may be unknown
     added: set[str] = field(default_factory=set)  # the tokens of which it has added a copy to the tree
+    removed: set[str] = field(default_factory=set)  # the tokens of which it has removed a copy
 
 
 @dataclass
@@ -320,6 +321,7 @@ class SharedCheckout:
         ]
         self.changes += [each for each in changes if each.aspects]
         call.added |= set(count_tokens(self.tree) - count_tokens(before))
+        call.removed |= set(count_tokens(before) - count_tokens(self.tree))
         self.version += 1
 
     # -- what must be true
@@ -330,6 +332,10 @@ class SharedCheckout:
         assert not lost - self.doubled, f"the lines of others stay in the tree: {lost}"
         # Half an undo of a rename leaves two copies. If somebody destroys the original, the other may still go.
         self.doubled |= {token for token, count in count_tokens(after).items() if count > 1}
+        # The original can also be destroyed first, after an undo has moved it. Undoing that undo then makes the copy.
+        if not any(call.agent for call in calls):
+            restored = count_tokens(after).keys() - count_tokens(before)
+            self.doubled |= restored - {token for call in calls for token in call.removed}
         for path in before | after:
             old = before.get(path, {})
             new = after.get(path, {})
