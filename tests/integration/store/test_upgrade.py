@@ -155,6 +155,8 @@ async def test_two_servers_of_one_version_under_load(tmp_path: Path) -> None:
             await first.wait_for_progress()
             await first.change_server(one)
             await first.wait_for_progress()
+        # A cancelled client's last request can still wait in this server, and add a task after the queue is empty.
+        await two.stop()
         found = await first.finish()
         assert second.created <= {f"t-{n}" for n in found.tasks}
 
