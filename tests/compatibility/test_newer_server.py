@@ -6,12 +6,13 @@ import asyncio
 import json
 import re
 import sys
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from msgspec import inspect as types
 from tests.integration.command_line import run_command
+from tests.support.stream_server import stream_server
 from tests.support.tables import for_each_row
 
 from claudebench import AsyncClient, ClaudeBenchError, Job, Worker
@@ -65,8 +66,7 @@ async def _newer(server: Server) -> AsyncIterator[str]:
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         upstream = RawClient(server.url, timeout_s=240)
-        with suppress(OSError, EOFError, asyncio.CancelledError):
-            relays.append(asyncio.current_task())
+        try:
             while head := (await reader.readuntil(b"\r\n\r\n")).decode():
                 (method, path, _), headers = head.split(" ", 2), dict(re.findall(r"\n([^:]+): ([^\r]*)", head))
                 size = next((int(each) for name, each in headers.items() if name.lower() == "content-length"), 0)
@@ -77,17 +77,11 @@ async def _newer(server: Server) -> AsyncIterator[str]:
                 writer.write(b"%bcontent-length: %d\r\n\r\n%b" % (start, len(reply), reply))
                 if response.headers.get("connection") == "close":
                     break
-        upstream.abort()
-        writer.close()
-
-    relays: list[Any] = []
-    async with await asyncio.start_server(relay, "127.0.0.1", 0) as proxy:
-        try:
-            yield f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
         finally:
-            for each in relays:
-                each.cancel()
-            await asyncio.gather(*relays)
+            upstream.abort()
+
+    async with stream_server(relay) as port:
+        yield f"http://127.0.0.1:{port}"
 
 
 @pytest.fixture

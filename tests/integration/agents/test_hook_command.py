@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
+from tests.support.stream_server import stream_server
 
 from claudebench.agents.programs import hook_command
 from claudebench.agents.programs.light_http import post, workspace_header
@@ -101,8 +102,8 @@ async def test_another_program_on_the_port_allows_nothing(reply: bytes) -> None:
         writer.write(reply)
         writer.close()
 
-    async with await asyncio.start_server(send, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async with stream_server(send) as port:
+        url = f"http://127.0.0.1:{port}"
         finished = await run(before("run_shell_command", command="ls"), url)
 
     assert (finished.status, finished.output) == (hook_command.BLOCKED, "")
@@ -121,8 +122,8 @@ async def test_a_reply_has_a_time_limit() -> None:
                 await writer.drain()
                 await asyncio.sleep(0.01)
 
-    async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async with stream_server(drip) as port:
+        url = f"http://127.0.0.1:{port}"
         with pytest.raises(TimeoutError):
             await asyncio.to_thread(post, url, b"{}", {}, 0.2)
 
@@ -148,8 +149,7 @@ async def test_the_request_identifies_the_session(tmp_path: Path) -> None:
 
     token = tmp_path / "token"
     token.write_text("secret\n")
-    async with await asyncio.start_server(reply, "127.0.0.1", 0) as server:
-        port = server.sockets[0].getsockname()[1]
+    async with stream_server(reply) as port:
         finished = await run(before("ls"), f"http://127.0.0.1:{port}", "--token-file", str(token))
     first = (await received.get()).decode()
     head = (await received.get()).decode()

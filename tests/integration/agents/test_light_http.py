@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.stream_server import stream_server
 
 from claudebench.agents.programs import light_http
 
@@ -34,8 +35,8 @@ async def post_to(monkeypatch: pytest.MonkeyPatch, *, answers_pings: bool) -> tu
         writer.write(RESPONSE)
         writer.close()
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/hooks"
+    async with stream_server(serve) as port:
+        url = f"http://127.0.0.1:{port}/hooks"
         return await asyncio.to_thread(light_http.post, url, b"{}", {}, 60)
 
 
@@ -68,8 +69,8 @@ async def test_a_connection_is_kept_until_the_server_closes_it() -> None:
         response = await asyncio.to_thread(light_http.post, url, body, {}, 60, begin_wait=aborts.append, kept=kept)
         assert response == (200, b"{}")
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/hooks"
+    async with stream_server(serve) as port:
+        url = f"http://127.0.0.1:{port}/hooks"
         await send(b"{}")
         aborts[0]()
         await send(b"{}")
@@ -93,8 +94,8 @@ async def test_a_kept_connection_that_closes_late_counts_as_reset(monkeypatch: p
             writer.write(RESPONSE)
             await reader.readuntil(b"}")
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/hooks"
+    async with stream_server(serve) as port:
+        url = f"http://127.0.0.1:{port}/hooks"
         await asyncio.to_thread(light_http.post, url, b"{}", {}, 60, kept=kept)
 
         with pytest.raises(ConnectionResetError):

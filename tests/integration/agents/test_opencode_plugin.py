@@ -8,6 +8,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.stream_server import stream_server
 
 from claudebench.agents.opencode.settings import add
 from claudebench.agents.setup.server_link import ServerLink
@@ -67,7 +68,7 @@ async def test_another_program_on_the_port_allows_nothing(tmp_path: Path, body: 
         await writer.drain()
         writer.close()
 
-    async with await asyncio.start_server(send, "127.0.0.1", 0) as server:
-        error = await call_bash(tmp_path, server.sockets[0].getsockname()[1], "ls")
+    async with stream_server(send) as port:
+        error = await call_bash(tmp_path, port, "ls")
 
     assert "claudebench up --detach" in error

@@ -16,6 +16,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import ENDED_WITHIN_S, CommandResult, run_command
 from tests.scripts.server_load import store_of
+from tests.support.stream_server import stream_server
 from tests.support.tables import for_each_row
 
 from claudebench.cli.main import app
@@ -282,8 +283,7 @@ async def test_another_http_server_is_reported(tmp_path: Path, body: bytes) -> N
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
         writer.close()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as foreign:
-        port = foreign.sockets[0].getsockname()[1]
+    async with stream_server(answer) as port:
         result = await run_command(tmp_path, "task", "create", "x", "--url", f"http://127.0.0.1:{port}")
 
     assert (result.code, result.out) == (UNREACHABLE, "")
@@ -297,8 +297,8 @@ async def test_a_lost_reply_leaves_the_outcome_unknown(tmp_path: Path) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.transport.abort()
 
-    async with await asyncio.start_server(cut, "127.0.0.1", 0) as broken:
-        url = f"http://127.0.0.1:{broken.sockets[0].getsockname()[1]}"
+    async with stream_server(cut) as port:
+        url = f"http://127.0.0.1:{port}"
         change, query = await asyncio.gather(
             run_command(tmp_path, "task", "create", "x", "--url", url),
             run_command(tmp_path, "task", "get", "t-1", "--url", url),

@@ -15,6 +15,7 @@ from uuid import uuid4
 
 import pytest
 from tests.support import other_user
+from tests.support.stream_server import stream_server
 
 from claudebench import AsyncClient, Client, EventsLost, InvalidParams, NotFound
 from claudebench.client.async_connection import CONNECTIONS_MAX, AsyncConnection
@@ -73,8 +74,8 @@ class LossyProxy:
 async def lossy_proxy(server: Server) -> AsyncIterator[tuple[str, LossyProxy]]:
     """Run a proxy that loses every other reply. Yield its URL."""
     proxy = LossyProxy(server.port)
-    async with await asyncio.start_server(proxy.serve, "127.0.0.1", 0) as listener:
-        yield f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}", proxy
+    async with stream_server(proxy.serve) as port:
+        yield f"http://127.0.0.1:{port}", proxy
 
 
 def test_typed_methods(blocking: Client) -> None:
@@ -185,8 +186,8 @@ async def test_a_shared_request_ends_for_each_call_by_itself(sent: list[int]) ->
         closed.append(await reader.read())
         writer.close()
 
-    async with await asyncio.start_server(ignore, "127.0.0.1", 0) as silent:
-        url = f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}"
+    async with stream_server(ignore) as port:
+        url = f"http://127.0.0.1:{port}"
         # A shared request has the deadline of its first call. A later call could use the rest of its time for a retry.
         client = AsyncClient(url, workspace="", token="", retries=False)
         first, second, third = (asyncio.create_task(client.task.create(text)) for text in "abc")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
+from tests.support.stream_server import stream_server
 from tests.support.terminal import run_on_terminal
 
 from claudebench.testing.conditions import eventually
@@ -166,8 +167,8 @@ async def test_a_server_that_only_names_the_data_directory_gets_no_token(team: T
         replies, requests = await asyncio.open_connection("127.0.0.1", team.server.port)
         await asyncio.gather(forward(reader, requests), forward(replies, writer))
 
-    async with await asyncio.start_server(relay, "127.0.0.1", 0) as tunnel:
-        url = f"http://127.0.0.1:{tunnel.sockets[0].getsockname()[1]}"
+    async with stream_server(relay) as port:
+        url = f"http://127.0.0.1:{port}"
         refused = await run_command(tmp_path, "data", "audit", "tail", "--url", url)
 
     assert b"claudebench-data-dir" in received

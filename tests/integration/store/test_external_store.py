@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.integration.tasks.test_tasks import redis
+from tests.support.stream_server import stream_server
 
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
@@ -83,22 +84,19 @@ async def test_a_server_uses_the_database_of_the_url(tmp_path: Path, url: str) -
 )
 async def test_another_service_at_the_address_is_reported(scheme: str, answer: bytes | None, message: str) -> None:
     """If another service listens at the address, the error suggests the likely cause."""
-    silent = asyncio.Event()
 
     async def serve_nonsense(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(100)
         if answer is None:
-            await silent.wait()
+            await asyncio.Event().wait()
         writer.write(answer or b"")
         writer.close()
 
-    async with await asyncio.start_server(serve_nonsense, "127.0.0.1", 0) as other:
-        port = other.sockets[0].getsockname()[1]
+    async with stream_server(serve_nonsense) as port:
         address = StoreAddress.from_url(f"{scheme}://127.0.0.1:{port}")
         connection = Connection(address, timeout_s=0.3 if answer is None else 60)
         with pytest.raises(Unavailable) as caught:
             await connection.open(3.0)
-        silent.set()
 
     assert caught.value.message.startswith(f"cannot connect to the store at 127.0.0.1:{port}/0: ")
     assert caught.value.message.endswith(message)

@@ -7,6 +7,7 @@ import ctypes
 import json
 import socket
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -15,6 +16,7 @@ import pytest
 from tests.integration.members.test_ended_access import accepted, sign_in
 from tests.scripts.private_store import private_store
 from tests.support.sandbox import needs_sandbox
+from tests.support.stream_server import stream_server
 
 from claudebench.errors import SettingsError
 from claudebench.machine.sandboxes import register_sandbox
@@ -73,14 +75,12 @@ async def test_tunnel_stops_the_worker(server: Server) -> None:
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         responses, requests = await asyncio.open_connection("127.0.0.1", urlsplit(server.url).port)
-        requests.write(await reader.readuntil(b"\r\n\r\n"))
-        writer.write(await responses.read(65_536))
-        requests.close()
-        writer.close()
+        with closing(requests):
+            requests.write(await reader.readuntil(b"\r\n\r\n"))
+            writer.write(await responses.read(65_536))
 
     await asyncio.to_thread(require_closed_server, server.url)
-    async with await asyncio.start_server(forward, "127.0.0.1", 0) as tunnel:
-        _, port = tunnel.sockets[0].getsockname()
+    async with stream_server(forward) as port:
         with pytest.raises(SettingsError, match="accepts requests from the sandbox"):
             await asyncio.to_thread(require_closed_server, f"http://127.0.0.1:{port}")
 
