@@ -10,6 +10,7 @@ from tests.integration import short_record
 from tests.integration.record.test_audit import cli
 from tests.integration.record_checks import differences, rows
 from tests.integration.tasks.test_retention import backdate, finished, is_gone
+from tests.scripts.server_load import store_of
 
 from claudebench.testing import eventually, serve
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.support.postgres import Postgres
 
-    from claudebench.testing import RawClient
+    from claudebench.testing import RawClient, Server
 
 SHORT = {"PYTEST_PLANTED": short_record.__name__}
 MB = 2**20
@@ -27,6 +28,11 @@ MB = 2**20
 async def call_tools(client: RawClient, count: int) -> None:
     for number in range(count):
         await client.call("hook.pre_tool", tool="Read", params={"file_path": f"/srv/{number}"})
+
+
+async def is_log_trimmed(server: Server, workspace: str) -> bool:
+    async with store_of(server) as connection:
+        return bool(await connection.command("XLEN", f"cb:{{{workspace}}}:ev") == short_record.EVENTS_IN_LOG)
 
 
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
@@ -65,6 +71,8 @@ async def test_the_file_stays_below_its_limit(tmp_path: Path) -> None:
     async with serve(tmp_path / "data", env=env) as server, server.client() as client:
         async with server.client(workspace="earlier") as earlier:
             await call_tools(earlier, 30)
+        # The record keeps what the log still has, and deletes nothing more once the file is small enough.
+        await eventually(lambda: is_log_trimmed(server, "earlier"))
         for number in range(200):
             await client.call("event.emit", type="x.filler", payload={"number": number, "text": "x" * 10_000})
         await client.call("task.get", id=await finished(client), archived=True, after=client.position)
@@ -73,8 +81,14 @@ async def test_the_file_stays_below_its_limit(tmp_path: Path) -> None:
             [(size,)] = await rows(server, "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
             return bool(size <= MB)
 
+        async def count_events(workspace: str) -> int:
+            return int(dict(await rows(server, "SELECT workspace, count(*) FROM events GROUP BY workspace"))[workspace])
+
+        async def is_earlier_expired() -> bool:
+            return await count_events("earlier") == short_record.EVENTS_IN_LOG
+
         await eventually(is_small)
-        counts = dict(await rows(server, "SELECT workspace, count(*) FROM events GROUP BY workspace"))
-        assert counts["earlier"] == short_record.EVENTS_IN_LOG < counts["default"] < 200
+        await eventually(is_earlier_expired)  # workspaces expire one after another
+        assert short_record.EVENTS_IN_LOG < await count_events("default") < 200
         code, out, _ = await cli(server, "data", "audit", "verify", "--json")
         assert (code, len(json.loads(out)["chains"])) == (0, 2)
