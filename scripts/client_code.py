@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from claudebench.base.identity import ROLES
 from claudebench.core.rpc.openrpc import ApiDescription
-from claudebench.identity import ROLES
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:

@@ -20,29 +20,29 @@ import msgspec
 from click import Context
 
 from claudebench import errors
-from claudebench.agents.adapter import HookSender
-from claudebench.agents.claude_code import adapter as claude_code
-from claudebench.agents.gemini import adapter as gemini
-from claudebench.agents.unattended import PRESETS
+from claudebench.agents.adapters.claude_code import adapter as claude_code
+from claudebench.agents.adapters.gemini import adapter as gemini
+from claudebench.agents.guard.conditions.rule_tables import CallMatch, Classes, CommandMatch, FileMatch
+from claudebench.agents.guard.rules.exceptions import RuleException
+from claudebench.agents.guard.rules.rule import Rule
+from claudebench.agents.guard.rules.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
+from claudebench.agents.guard.rules.rule_layers import pack_description, pack_names, shipped_examples
+from claudebench.agents.protocol.adapter import HookSender
+from claudebench.base.identity import ROLES, Identity
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.settings import FIELDS, INTERNAL_NAMES, PREFIX
 from claudebench.cli.main import app as command_line
 from claudebench.cli.output.errors import EXIT_CODES, FAILED, UNREACHABLE, USAGE
 from claudebench.cli.parsing.options import NO_WRAP, PROGRAM_NAME
+from claudebench.core.domains.apps.lua_check import KEY_COUNTS, LIBRARY_PARTS
+from claudebench.core.domains.apps.store import SCRIPTS_MAX
+from claudebench.core.domains.system.strategies import CLAIMED_SHARES
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy, RateLimit
 from claudebench.core.rpc.command import BATCH_MAX
 from claudebench.core.rpc.envelope import VALUES_MAX
 from claudebench.core.store.keys import KEYS
 from claudebench.core.store.script import LuaSource
-from claudebench.domains.apps.lua_check import KEY_COUNTS, LIBRARY_PARTS
-from claudebench.domains.apps.store import SCRIPTS_MAX
-from claudebench.domains.system.strategies import CLAIMED_SHARES
-from claudebench.guard.conditions.rule_tables import CallMatch, Classes, CommandMatch, FileMatch
-from claudebench.guard.rules.exceptions import RuleException
-from claudebench.guard.rules.rule import Rule
-from claudebench.guard.rules.rule_file import FileSettings, HookSwitch, Override, read_shipped_rules
-from claudebench.guard.rules.rule_layers import pack_description, pack_names, shipped_examples
-from claudebench.identity import ROLES, Identity
-from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.app import CATALOGUE, COMMANDS, SCRIPTS
 from claudebench.server.health.derived_views import RECORD_VIEWS, VIEWS
 from claudebench.server.metrics.alerts import ALERTS, rule_file
@@ -51,7 +51,7 @@ from claudebench.server.metrics.grafana import dashboard
 from claudebench.server.transports import messages as wire_frames
 from claudebench.server.transports import sse
 from claudebench.server.transports.hooks import ADAPTERS
-from claudebench.settings import FIELDS, INTERNAL_NAMES, PREFIX
+from claudebench.work.presets.unattended import PRESETS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -783,7 +783,7 @@ _COMMENT = re.compile(r"^    (\w+): [^#\n]+?  # (.*)$", re.MULTILINE)
 def _rules_page() -> str:
     introduction = "This page describes the guard's rule file format, its path classes and its built-in rules."
     declared = (
-        (SOURCE / "guard" / "paths" / "path_classes.py")
+        (SOURCE / "agents" / "guard" / "paths" / "path_classes.py")
         .read_text(encoding="utf-8")
         .partition("PathClass = ")[2]
         .partition("]")[0]
@@ -826,7 +826,7 @@ def _rule_pack(name: str) -> Iterator[Iterable[str]]:
 
 def _described_rules(name: str) -> Iterator[str]:
     """Return a table of the rules in a file, each with the example of its first `[[rule.command]]`."""
-    text = (SOURCE / "guard" / "rulesets" / f"{name}.toml").read_text(encoding="utf-8")
+    text = (SOURCE / "agents" / "guard" / "rulesets" / f"{name}.toml").read_text(encoding="utf-8")
     examples = {id_: _code(found[0]) for id_, found in shipped_examples().items() if found}
     rules = read_shipped_rules(text)
     return table("id,action,example,reason", ((_code(r.id), r.action, examples.get(r.id, ""), r.reason) for r in rules))
@@ -834,7 +834,7 @@ def _described_rules(name: str) -> Iterator[str]:
 
 def _doubts(*methods: str) -> list[str]:
     """Return the reasons for which the parser of command lines calls one of these methods."""
-    reasons = {reason for path in (SOURCE / "shell").rglob("*.py") for reason in _reasons(path, methods)}
+    reasons = {reason for path in (SOURCE / "base" / "shell").rglob("*.py") for reason in _reasons(path, methods)}
     return sorted(f"- {reason}" for reason in reasons if reason not in {EMBEDDED_CODE, "..."})
 
 

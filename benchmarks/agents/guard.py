@@ -25,11 +25,11 @@ from statistics import fmean, quantiles
 from time import thread_time_ns
 from typing import TYPE_CHECKING, Any
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_file, builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_file, builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -24,8 +24,8 @@ from time import perf_counter
 from typing import NamedTuple
 
 from claudebench import AsyncClient
+from claudebench.base.machine.project import Project
 from claudebench.bench.scratch_project import CLAUDEBENCH, ScratchProject
-from claudebench.machine.project import Project
 from claudebench.testing import serve
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.model import LANDED

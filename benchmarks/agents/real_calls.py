@@ -17,9 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 from time import thread_time
 
-from claudebench.guard.engine import UNCERTAIN, Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import UNCERTAIN, Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 HOME = re.compile(r"/(Users|home)/[^/]+|/root")
 

@@ -27,9 +27,9 @@ from uuid import uuid4
 
 import psutil
 
+from claudebench.agents.undo.model import WAIT_S
+from claudebench.agents.undo.snapshots import REPLY_S
 from claudebench.testing import RawClient, Server, serve
-from claudebench.undo.model import WAIT_S
-from claudebench.undo.snapshots import REPLY_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -94,7 +94,9 @@ def find_percentiles(values: list[float]) -> tuple[float, float]:
 
 def find_helper(server: Server) -> psutil.Process:
     """Return the process of the snapshots."""
-    return next(each for each in psutil.Process(server.pid).children() if "claudebench.undo.process" in each.cmdline())
+    return next(
+        each for each in psutil.Process(server.pid).children() if "claudebench.agents.undo.process" in each.cmdline()
+    )
 
 
 def read_cpu_s(server: Server) -> float:

@@ -11,10 +11,17 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+    from claudebench.agents.domains.hooks.chain import hook
+    from claudebench.agents.guard.model import Decision
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
     from claudebench.client.events import EventsLost
+    from claudebench.client.worker.job import FailTask, Job, ReleaseTask
+    from claudebench.client.worker.task_function import TaskFailed
+    from claudebench.client.worker.threads import JobCancelled
+    from claudebench.client.worker.worker import Worker
     from claudebench.core.delivery.subscription import Delivery, on
+    from claudebench.core.domains.apps.store import AppStore
     from claudebench.core.log.cursors import PartitionLease
     from claudebench.core.log.event import Event, EventType
     from claudebench.core.patterns.label import Consistency, Pattern
@@ -31,8 +38,6 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.command import handler
     from claudebench.core.rpc.context import Context
     from claudebench.core.store.keys import Key
-    from claudebench.domains.apps.store import AppStore
-    from claudebench.domains.hooks.chain import hook
     from claudebench.errors import (
         ClaudeBenchError,
         Conflict,
@@ -44,11 +49,6 @@ if TYPE_CHECKING:
         TimedOut,
         Unavailable,
     )
-    from claudebench.guard.model import Decision
-    from claudebench.worker.job import FailTask, Job, ReleaseTask
-    from claudebench.worker.task_function import TaskFailed
-    from claudebench.worker.threads import JobCancelled
-    from claudebench.worker.worker import Worker
 
 __version__ = "1.0.0"
 __all__ = [
@@ -105,28 +105,28 @@ _MODULES = {
     "Conflict": "errors",
     "Consistency": "core.patterns.label",
     "Context": "core.rpc.context",
-    "Decision": "guard.model",
+    "Decision": "agents.guard.model",
     "Delivery": "core.delivery.subscription",
     "Event": "core.log.event",
     "EventType": "core.log.event",
     "EventsLost": "client.events",
-    "FailTask": "worker.job",
+    "FailTask": "client.worker.job",
     "InvalidParams": "errors",
-    "Job": "worker.job",
-    "JobCancelled": "worker.threads",
+    "Job": "client.worker.job",
+    "JobCancelled": "client.worker.threads",
     "Key": "core.store.keys",
     "LimitReached": "errors",
     "PartitionLease": "core.log.cursors",
     "NotFound": "errors",
-    "AppStore": "domains.apps.store",
+    "AppStore": "core.domains.apps.store",
     "Pattern": "core.patterns.label",
     "Policy": "core.resilience.policy",
     "RateLimit": "core.resilience.policy",
-    "ReleaseTask": "worker.job",
-    "TaskFailed": "worker.task_function",
-    "Worker": "worker.worker",
+    "ReleaseTask": "client.worker.job",
+    "TaskFailed": "client.worker.task_function",
+    "Worker": "client.worker.worker",
     "handler": "core.rpc.command",
-    "hook": "domains.hooks.chain",
+    "hook": "agents.domains.hooks.chain",
     "on": "core.delivery.subscription",
     "Cache": "core.resilience.policy",
     "Retry": "core.resilience.policy",

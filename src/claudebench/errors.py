@@ -153,6 +153,8 @@ API_ERRORS: tuple[type[ClaudeBenchError], ...] = (
     TimedOut, Unauthorized, Blocked, Conflict, Stale, Internal,
 )  # fmt: skip
 ERRORS_BY_CODE: dict[int, type[ClaudeBenchError]] = {error.code: error for error in API_ERRORS}
+TEMPORARY_ERRORS = (RateLimited, Stale, TimedOut, Unavailable)
+"""The errors after which a background loop tries again later."""
 
 
 def from_wire(reply: Mapping[str, Any]) -> ClaudeBenchError:

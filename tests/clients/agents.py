@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from tests.clients.scripted_apis import SUBAGENT, ScriptedApi
 from tests.support.terminal import open_terminal
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from claudebench.agents.scripted_model import ScriptedModel, _Handler
+from claudebench.agents.setup.scripted_model import ScriptedModel, _Handler
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -11,7 +11,7 @@ from tests.integration.webhook_receiver import receiver
 from tests.support.collector import Collector
 from tests.support.git import create_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ import pytest
 from tests.clients.agents import AGENTS, shell
 from tests.clients.test_terminals import SCREENS
 
-from claudebench.agents.transcripts import MISSING
-from claudebench.domains.usage.overdue import LATE_S
-from claudebench.domains.usage.uncounted import NO_HOOK_YET
+from claudebench.agents.domains.usage.overdue import LATE_S
+from claudebench.agents.domains.usage.uncounted import NO_HOOK_YET
+from claudebench.agents.protocol.transcripts import MISSING
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
 
-from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT
-from claudebench.machine.workspace import find_workspace
+from claudebench.agents.setup.scripted_model import CACHED, INPUT, OUTPUT
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

@@ -11,7 +11,7 @@ from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
 from tests.clients.scripted_apis import WRONG_MODEL, ScriptedApi
 from tests.integration.repositories import scratch_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

@@ -16,9 +16,9 @@ from tests.integration.repositories import git, scratch_repository, write_files
 from tests.support.sandbox import needs_sandbox
 from tests.support.terminal import open_terminal
 
-from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT
-from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.machine.workspace import find_workspace
+from claudebench.agents.setup.scripted_model import CACHED, INPUT, OUTPUT
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 from claudebench.work.model import LANDED
 

@@ -15,7 +15,7 @@ from tests.clients.agents import AGENTS, shell, tool
 from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import git, scratch_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 from claudebench.work.model import LANDED
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.clients.agents import AGENTS, crash_server, shell
 
-from claudebench.agents.scripted_model import CACHED, INPUT, OUTPUT, _Handler
+from claudebench.agents.setup.scripted_model import CACHED, INPUT, OUTPUT, _Handler
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

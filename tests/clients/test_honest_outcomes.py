@@ -10,7 +10,7 @@ from tests.clients.scripted_apis import ScriptedApi
 from tests.integration.repositories import scratch_repository
 from tests.support.git import git
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

@@ -11,7 +11,7 @@ from tests.clients.agents import tool, write
 from tests.integration.agent_sessions import AgentSession
 from tests.support.git import create_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from tests.clients.test_confined_agents import OPTIONS
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository
 
-from claudebench.domains.usage.uncounted import POLLING
-from claudebench.machine.workspace import find_workspace
+from claudebench.agents.domains.usage.uncounted import POLLING
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

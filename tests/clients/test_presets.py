@@ -11,7 +11,7 @@ from tests.clients.agents import AGENTS, DANGEROUS, shell, tool
 from tests.clients.scripted_apis import ScriptedApi, TooManyRequests
 from tests.integration.repositories import git, scratch_repository, write_files
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing.conditions import eventually
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import pytest
 from tests.clients.agents import AGENTS, DANGEROUS, User, shell, tool
 from tests.support.git import create_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from claudebench.testing import Server

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.clients.agents import AGENTS
 
-from claudebench.agents.canary import CanaryResult, run_canary
+from claudebench.agents.setup.canary import CanaryResult, run_canary
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

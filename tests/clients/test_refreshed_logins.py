@@ -12,7 +12,7 @@ from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository, write_files
 from tests.support.sandbox import needs_sandbox
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from tests.clients.test_chosen_models import MODELS
 from tests.integration.repositories import git, scratch_repository
 from tests.support.terminal import open_terminal
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 from claudebench.work.model import LANDED
 

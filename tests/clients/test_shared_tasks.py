@@ -9,7 +9,7 @@ import pytest
 from tests.clients.agents import AGENTS, shell, tool
 from tests.support.git import create_repository
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

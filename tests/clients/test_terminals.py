@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import pytest
 from tests.clients.agents import AGENTS, DANGEROUS, MODULES, shell, tool
 
-from claudebench.agents.codex.settings import is_trusted
+from claudebench.agents.adapters.codex.settings import is_trusted
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import pytest
 from tests.clients.agents import shell, tool
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from tests.clients.agents import User

@@ -13,9 +13,9 @@ from tests.clients.agents import AGENTS, shell, write
 from tests.support.git import git
 from tests.support.undo import create_shop, list_calls, read_tree
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.agents.undo.snapshots import LATENCY_S
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually, serve
-from claudebench.undo.snapshots import LATENCY_S
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -36,7 +36,7 @@ BOTH = ("claude-code", "codex")
 INSTALL = "uv tool install ."
 UPDATE = "uv tool install --reinstall ."
 LONG_CALL = f"echo {'long ' * 123}| wc -c"  # for the second process of the guard
-NEWER = {"agents/claude_code/settings.py": "TIMEOUT_S = 7"}
+NEWER = {"agents/adapters/claude_code/settings.py": "TIMEOUT_S = 7"}
 BROKEN = {
     "core/store/schema_version.py": "SCHEMA_VERSION += 1",
     "core/record/migrations/versions/9999_later.py": """

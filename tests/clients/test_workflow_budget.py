@@ -18,7 +18,7 @@ from tests.integration.repositories import scratch_repository
 from tests.support.colleague import DocumentedProxy
 from tests.support.team import open_team
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,17 +16,17 @@ import click
 import msgspec
 
 from claudebench import Client, Event, errors
+from claudebench.agents.guard.rules.exceptions import RuleException
+from claudebench.agents.guard.rules.rule import Rule
+from claudebench.agents.guard.rules.rule_file import FileSettings, HookSwitch, Override
+from claudebench.base.identity import ROLES, TASK_COMMANDS, Identity
+from claudebench.base.machine.project import Project
+from claudebench.base.settings import INTERNAL_NAMES, Settings
 from claudebench.cli.main import app
 from claudebench.cli.output import errors as exits
 from claudebench.client.generated.commands import ClientCommands
-from claudebench.guard.rules.exceptions import RuleException
-from claudebench.guard.rules.rule import Rule
-from claudebench.guard.rules.rule_file import FileSettings, HookSwitch, Override
-from claudebench.identity import ROLES, TASK_COMMANDS, Identity
-from claudebench.machine.project import Project
 from claudebench.server.app import CATALOGUE, COMMANDS
 from claudebench.server.transports.messages import CLIENT_MESSAGES, SERVER_MESSAGES
-from claudebench.settings import INTERNAL_NAMES, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,6 +13,9 @@ from tests.conformance.scheduler_guarantees import GUARANTEES
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND, Ledger
 
 from claudebench.core.cluster.leadership import Leadership, StoreElection
+from claudebench.core.domains.tasks.schedulers import PLACE, Reservations
+from claudebench.core.domains.tasks.stalled_queues import StalledQueues
+from claudebench.core.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
@@ -20,11 +23,8 @@ from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.pubsub import PubSub
-from claudebench.domains.tasks.explanation import ExplanationStore
-from claudebench.domains.tasks.schedulers import PLACE, Reservations
-from claudebench.domains.tasks.stalled_queues import StalledQueues
-from claudebench.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.errors import Conflict, Stale
+from claudebench.work.domains.backlog.explanation import ExplanationStore
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

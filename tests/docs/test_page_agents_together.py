@@ -11,7 +11,7 @@ from tests.integration.command_line import run_command
 from tests.support.colleagues import Colleague
 from tests.support.git import create_repository, git
 
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from claudebench.testing import Server

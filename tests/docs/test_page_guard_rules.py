@@ -6,14 +6,14 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from claudebench.agents.guard.corpus import parse_corpus
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.learned_rules import CoveredCommands, Proposal
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
 from claudebench.cli.guard.explain import explain
 from claudebench.cli.guard.replay import to_toml
-from claudebench.guard.corpus import parse_corpus
-from claudebench.guard.engine import Guard
-from claudebench.guard.learned_rules import CoveredCommands, Proposal
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
 
 if TYPE_CHECKING:
     import pytest

@@ -14,8 +14,8 @@ from tests.support.git import create_repository, git
 from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import LINES, Developer, run_shell, write_files
 
-from claudebench.machine.workspace import find_workspace
-from claudebench.settings import Settings
+from claudebench.base.machine.workspace import find_workspace
+from claudebench.base.settings import Settings
 from claudebench.testing import serve
 
 if TYPE_CHECKING:

@@ -62,8 +62,8 @@ async def is_delivered(client: RawClient, id_: str) -> bool:
 
 def test_the_limits_on_the_page() -> None:
     """The limits on the page are those of the code."""
-    from claudebench.domains.webhooks import delivery, http_client, sender
-    from claudebench.domains.webhooks.model import WebhookAddRequest, WebhookRotateRequest
+    from claudebench.core.domains.webhooks import delivery, http_client, sender
+    from claudebench.core.domains.webhooks.model import WebhookAddRequest, WebhookRotateRequest
 
     assert WebhookAddRequest(url="a", events=["*"]).retries == 8
     assert WebhookRotateRequest(id="wh-1").keep_seconds == 86_400

@@ -11,10 +11,10 @@ import pytest
 from tests.support.tables import for_each_row
 
 from claudebench import errors
+from claudebench.base.settings import FIELDS, INTERNAL_NAMES
 from claudebench.cli.main import app
 from claudebench.core.store.keys import KEYS
 from claudebench.server.app import CATALOGUE, COMMANDS, SCRIPTS
-from claudebench.settings import FIELDS, INTERNAL_NAMES
 
 ROOT = Path(__file__).parents[2]
 

@@ -14,6 +14,8 @@ import pytest
 import pytest_asyncio
 
 from claudebench.core.cluster.leadership import LEASE_MS, StoreElection
+from claudebench.core.domains.coordination.etcd_locks import EtcdLocks
+from claudebench.core.domains.coordination.locks import StoreLocks
 from claudebench.core.etcd import client, documents
 from claudebench.core.etcd.client import Etcd
 from claudebench.core.etcd.documents import Documents
@@ -23,8 +25,6 @@ from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.lease import RoleLease, RoleLeases
 from claudebench.core.store.origin import Origin
-from claudebench.domains.coordination.etcd_locks import EtcdLocks
-from claudebench.domains.coordination.locks import StoreLocks
 from claudebench.errors import Conflict, LimitReached, SettingsError, Stale, Unavailable
 from claudebench.testing import eventually, faults, serve
 from claudebench.testing.engines import EtcdCluster, SentinelStore

@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from claudebench import AsyncClient
+from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
 from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import ClaudeBenchError, SettingsError, Unavailable
 from claudebench.testing import eventually, serve
 from claudebench.testing.engines import SentinelStore
-from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
+    from claudebench.client.worker.job import Job
     from claudebench.testing import RawClient
-    from claudebench.worker.job import Job
 
 pytestmark = pytest.mark.fleet
 BASH = (

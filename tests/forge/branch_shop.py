@@ -14,25 +14,25 @@ from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import CHECK, Backlog
 from tests.integration.work.scripted_work import ConversingProgram
 
+from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
-from claudebench.machine.project import Project
+from claudebench.client.worker.job import AskUser, Job, ReleaseTask, SplitTask
+from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback, PullRequestRecord, PullRequestState
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.runner import ProgramRunner
-from claudebench.work.pull_requests.model import PullRequestFeedback, PullRequestRecord, PullRequestState
-from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.runner.queues import PullRequestMode
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
-from claudebench.worker.job import AskUser, Job, ReleaseTask, SplitTask
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
     from pathlib import Path
 
     from claudebench.testing import RawClient, Server
-    from claudebench.work.pull_requests.branches import BranchVerdict
+    from claudebench.work.forge.pulls.branches import BranchVerdict
 
 # It counts its runs, and runs the script ~/during-check once. It fails while ~/database-down exists.
 COUNTED_CHECK = (

@@ -12,8 +12,8 @@ import signal
 from typing import Any
 
 from claudebench.client.async_client import AsyncClient
-from claudebench.work.forge.http import ForgeApi
-from claudebench.work.git import Git
+from claudebench.work.forge.api.http import ForgeApi
+from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.refs import PROBE
 
 # The chance of a kill, by the call's first argument.

@@ -19,8 +19,8 @@ from tests.support.gitea import WRITER
 from tests.support.stores import python_path
 from tests.support.timeouts import timeouts_env
 
-from claudebench.work.issues.records import find_by_number
-from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.work.forge.issues.records import find_by_number
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from tests.support.gitea import HostedRepository
 
     from claudebench.testing import RawClient, Server
-    from claudebench.work.pull_requests.model import PullRequestRecord
+    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 PROJECT = Path(__file__).parents[2]
 WORKSPACE = "shop"

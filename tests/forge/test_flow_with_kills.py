@@ -27,7 +27,7 @@ pytestmark = pytest.mark.forge
 SEED = int(os.environ.get("PYTEST_KILL_SEED", "1"))
 PAUSE_S = (3, 12)
 KILLS_MAX = 16  # at random times; the limit lets a slow machine finish
-SHORT_WAITS = {"claudebench.work.forge_poller.LEASE_S": 4, "claudebench.work.runner.runner.REPAIR_CHECK_FIRST_S": 1}
+SHORT_WAITS = {"claudebench.work.forge.poller.LEASE_S": 4, "claudebench.work.runner.runner.REPAIR_CHECK_FIRST_S": 1}
 
 
 class RandomKiller:

@@ -14,11 +14,11 @@ from tests.support.gitea import LABEL, PASSWORD, REVIEWER, STRANGER, LineRemark
 
 from claudebench.errors import InvalidParams
 from claudebench.testing import eventually
-from claudebench.work.forge import transport
-from claudebench.work.forge.model import ForgeThread
-from claudebench.work.issues.questions import public_question_key
-from claudebench.work.issues.sync import IssueSync
-from claudebench.work.pull_requests.model import PullRequestState
+from claudebench.work.forge.api import transport
+from claudebench.work.forge.api.model import ForgeThread
+from claudebench.work.forge.issues.questions import public_question_key
+from claudebench.work.forge.issues.sync import IssueSync
+from claudebench.work.merge_queue.pull_branch.model import PullRequestState
 
 if TYPE_CHECKING:
     from tests.forge.branch_shop import BranchShop

@@ -15,9 +15,9 @@ import pytest
 from tests.support.forges import connect
 from tests.support.gitea import LABEL, OWNER, PASSWORD, REVIEWER, STRANGER, WRITER, LineRemark, wait_until
 
-from claudebench.work.forge import gitea as gitea_client
-from claudebench.work.forge.comments import own_key, write_comment
-from claudebench.work.forge.model import Forge, ForgeError, ForgePullRequest, ForgeRepository, ForgeThread
+from claudebench.work.forge.api import gitea as gitea_client
+from claudebench.work.forge.api.comments import own_key, write_comment
+from claudebench.work.forge.api.model import Forge, ForgeError, ForgePullRequest, ForgeRepository, ForgeThread
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

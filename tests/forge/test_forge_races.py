@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.work.pull_requests.model import PullRequestFeedback
+from claudebench.work.merge_queue.pull_branch.model import PullRequestFeedback
 
 if TYPE_CHECKING:
     from tests.forge.forge_workers import ForgeUser

@@ -13,10 +13,10 @@ from tests.support.github_description import load_description
 from tests.support.tables import for_each_row
 from tests.support.web_server import WebReply, WebRequest, scripted_web_server
 
-from claudebench.work.forge import github as github_client
-from claudebench.work.forge import rest
-from claudebench.work.forge.comments import write_comment
-from claudebench.work.forge.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest, ForgeThread
+from claudebench.work.forge.api import github as github_client
+from claudebench.work.forge.api import rest
+from claudebench.work.forge.api.comments import write_comment
+from claudebench.work.forge.api.model import Forge, ForgeAuthor, ForgeError, ForgePullRequest, ForgeThread
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

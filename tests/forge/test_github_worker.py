@@ -18,15 +18,15 @@ from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, WRITER
 from tests.support.github import GitHubStandIn, token_of
 
+from claudebench.base.machine.forge_tokens import TOKEN_VARIABLES
+from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
-from claudebench.machine.forge_tokens import TOKEN_VARIABLES
-from claudebench.machine.project import Project
 from claudebench.testing import eventually
-from claudebench.work.forge import rest
-from claudebench.work.issues.sync import IssueSync
-from claudebench.work.pull_requests.branches import PullRequestBranches
-from claudebench.work.pull_requests.records import PullRequestRecords
-from claudebench.work.pull_sync.sync import PullRequestSync
+from claudebench.work.forge.api import rest
+from claudebench.work.forge.issues.sync import IssueSync
+from claudebench.work.forge.pulls.branches import PullRequestBranches
+from claudebench.work.forge.pulls.sync import PullRequestSync
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

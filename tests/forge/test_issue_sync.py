@@ -16,13 +16,13 @@ from tests.support.forges import connect
 from tests.support.gitea import LABEL, REVIEWER, STRANGER, WRITER, wait_until
 
 from claudebench.client.async_client import AsyncClient
-from claudebench.work.forge.discovery import parse_issue_url
-from claudebench.work.forge.model import ForgeError
-from claudebench.work.issues.questions import INVITATION
-from claudebench.work.issues.records import list_open_issues
-from claudebench.work.issues.sync import IssueSync
+from claudebench.work.forge.api.discovery import parse_issue_url
+from claudebench.work.forge.api.model import ForgeError
+from claudebench.work.forge.issues.questions import INVITATION
+from claudebench.work.forge.issues.records import list_open_issues
+from claudebench.work.forge.issues.sync import IssueSync
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import LANDED
-from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.runner.screening import write_question
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from tests.support.gitea import GiteaServer, HostedRepository
 
     from claudebench.testing import Server
-    from claudebench.work.forge.model import Forge
+    from claudebench.work.forge.api.model import Forge
 
 pytestmark = pytest.mark.forge
 

@@ -10,7 +10,7 @@ from tests.forge.branch_shop import BranchShop, open_branch_shop
 from tests.integration.repositories import commit_files, git
 
 from claudebench.testing import eventually
-from claudebench.work.pull_requests.branch_refs import PullBranchRefs
+from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
 from claudebench.work.runner.target_repair import TargetRepair
 
 if TYPE_CHECKING:
@@ -342,7 +342,7 @@ async def test_a_reviewers_commit_that_the_agent_merges_is_not_its_work(shop: Br
 
 async def test_old_trial_merges_are_forgotten(shop: BranchShop, monkeypatch: pytest.MonkeyPatch) -> None:
     """A queue that lives while its target moves keeps only the latest ones."""
-    monkeypatch.setattr("claudebench.work.pull_requests.branch_queue.TRIALS_MAX", 1)
+    monkeypatch.setattr("claudebench.work.merge_queue.pull_branch.series.TRIALS_MAX", 1)
     await shop.open("echo one > new")
     queue = await shop.runner.queues.branches.open_queue(await shop.record())
     old_tip = await queue.tip()

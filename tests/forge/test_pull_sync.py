@@ -14,9 +14,9 @@ from tests.support.gitea import LABEL, STRANGER, WRITER, LineRemark
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.testing import eventually
-from claudebench.work.forge.model import ForgeError, ForgeRepository
-from claudebench.work.issues.sync import IssueSync
-from claudebench.work.pull_sync.sync import PullRequestSync
+from claudebench.work.forge.api.model import ForgeError, ForgeRepository
+from claudebench.work.forge.issues.sync import IssueSync
+from claudebench.work.forge.pulls.sync import PullRequestSync
 from claudebench.work.runner.queues import PullRequestMode
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.support.gitea import HostedRepository
 
     from claudebench.testing import RawClient, Server
-    from claudebench.work.forge.model import Forge
+    from claudebench.work.forge.api.model import Forge
 
 pytestmark = pytest.mark.forge
 SECRET = "ghp_" + "a1B2c3" * 6
@@ -216,7 +216,7 @@ async def test_a_flaky_job_needs_no_answer(polled: PolledShop, shop: BranchShop,
     hosted.set_status(head, "failure")
     hosted.set_status(head, "pending", job="slow")
     assert await polled.poll() == []
-    with patch("claudebench.work.pull_sync.following.OTHER_JOBS_WAIT_S", 0):
+    with patch("claudebench.work.forge.pulls.following.OTHER_JOBS_WAIT_S", 0):
         await polled.poll()
     await shop.run("echo The network failed")
     await polled.poll()
@@ -286,7 +286,7 @@ async def test_a_merge_during_a_pass_wins(polled: PolledShop, shop: BranchShop, 
 async def test_closed_means_dropped(polled: PolledShop, shop: BranchShop, hosted: HostedRepository) -> None:
     """That also holds if its worker was killed just after the creation. No second pull request follows."""
     await polled.land()
-    killed = patch("claudebench.work.pull_sync.opening._record_opened", side_effect=asyncio.CancelledError)
+    killed = patch("claudebench.work.forge.pulls.opening._record_opened", side_effect=asyncio.CancelledError)
     with killed, pytest.raises(asyncio.CancelledError):
         await polled.poll()
     hosted.close(1)
@@ -403,7 +403,7 @@ async def test_a_failing_target_is_tried_again(polled: PolledShop, shop: BranchS
     assert "t-1 waits the target branch fails the check by itself" in await polled.poll()
     assert shop.check_count - checks_before == 4
     (shop.home / "database-down").unlink()
-    with patch("claudebench.work.pull_sync.rechecks.SKIPPED_RETRY_S", 0):
+    with patch("claudebench.work.forge.pulls.rechecks.SKIPPED_RETRY_S", 0):
         await polled.poll()
 
     assert (await shop.record()).number == 1
@@ -419,7 +419,7 @@ async def test_a_new_worker_does_not_wait_again(polled: PolledShop, hosted: Host
         polled.restart()
         return await polled.poll()
 
-    with patch("claudebench.work.pull_sync.following.OTHER_JOBS_WAIT_S", 1):
+    with patch("claudebench.work.forge.pulls.following.OTHER_JOBS_WAIT_S", 1):
         await eventually(run_once)
 
 

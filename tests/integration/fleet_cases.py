@@ -295,7 +295,7 @@ def find_scripts(name: str) -> list[LuaScript]:
 
 def plant() -> None:
     """Give the scripts and hooks of this process the old behaviour, each in the workspace of its case."""
-    from claudebench.agents.claude_code import adapter
+    from claudebench.agents.adapters.claude_code import adapter
 
     for name, each in CASES.items():
         for script in find_scripts(name):

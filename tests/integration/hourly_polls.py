@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from claudebench.agents.domains.sessions import liveness
 from claudebench.core.cluster import halts
-from claudebench.domains.sessions import liveness
-from claudebench.domains.tasks import waiting_claims
-from claudebench.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.core.domains.tasks import waiting_claims
+from claudebench.core.domains.tasks.waiting_claims import WaitingClaims
 
 HOUR_S = 3_600.0
 

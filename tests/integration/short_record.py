@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from claudebench.core.domains.audit import writer
 from claudebench.core.log import retention as log_retention
 from claudebench.core.record import retention
-from claudebench.domains.audit import writer
 
 EVENTS_IN_LOG = 10
 

@@ -15,13 +15,13 @@ from tests.model.ledger_steps import DEAD_AFTER_MS, ROLES, TASKS_MAX, TYPES, WOR
 from tests.model.real_ledger import RealLedger, to_json
 from tests.scripts import invariants
 
+from claudebench.core.domains.tasks import history
+from claudebench.core.domains.tasks.projection import TaskProjection
+from claudebench.core.domains.tasks.stored_task import read_task
+from claudebench.core.domains.tasks.tables import TASKS
 from claudebench.core.record.tables import METADATA
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
-from claudebench.domains.tasks import history
-from claudebench.domains.tasks.projection import TaskProjection
-from claudebench.domains.tasks.stored_task import read_task
-from claudebench.domains.tasks.tables import TASKS
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, NotFound, Stale, Unauthorized
 from claudebench.server.app import SCRIPTS
 

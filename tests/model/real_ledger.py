@@ -9,22 +9,22 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from tests.scripts import invariants
 
+from claudebench.agents.domains.sessions.task_store import Handover, SessionTaskStore
+from claudebench.core.domains.instances import model as instance_model
+from claudebench.core.domains.instances.instances import InstanceStore
+from claudebench.core.domains.tasks import model as task_model
+from claudebench.core.domains.tasks.store import TaskStore
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.record.rows import LogEntry, parse_entry
 from claudebench.core.rpc.context import Change
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.instances import model as instance_model
-from claudebench.domains.instances.instances import InstanceStore
-from claudebench.domains.sessions.task_store import Handover, SessionTaskStore
-from claudebench.domains.tasks import model as task_model
-from claudebench.domains.tasks.store import TaskStore
-from claudebench.domains.tasks.stored_task import task_to_create
 
 if TYPE_CHECKING:
     from tests.model.ledger_steps import LedgerStep
 
+    from claudebench.agents.domains.sessions.tool_model import Outcome
     from claudebench.core.store.connection import Connection
-    from claudebench.domains.sessions.tool_model import Outcome
 
 
 class RealLedger:

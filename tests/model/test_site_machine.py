@@ -14,14 +14,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from msgspec import Raw, json
 from tests.model.store_machine import BUG_SEARCH, run_on_store
 
+from claudebench.core.domains.coordination import state
+from claudebench.core.domains.coordination.state import StoreState
 from claudebench.core.rpc.context import Caller, CommandRunner, Context
-from claudebench.domains.coordination import state
-from claudebench.domains.coordination.state import StoreState
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:
+    from claudebench.core.domains.coordination.siblings import SiteValue
     from claudebench.core.store.connection import Connection
-    from claudebench.domains.coordination.siblings import SiteValue
 
 KEY = "k"
 SITES = ("berlin", "oslo", "rome")

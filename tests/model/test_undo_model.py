@@ -12,12 +12,12 @@ import pytest
 from tests.model.undo_git_model import BusyRepository
 from tests.model.undo_model import ModelCall, SharedCheckout
 
-from claudebench.undo import merging, watcher
-from claudebench.undo.authors import ChangeAuthors
-from claudebench.undo.git import heads
-from claudebench.undo.git.own_changes import FileReplay
-from claudebench.undo.journal import Journal
-from claudebench.undo.plan import UndoPlanner
+from claudebench.agents.undo import merging, watcher
+from claudebench.agents.undo.authors import ChangeAuthors
+from claudebench.agents.undo.git import heads
+from claudebench.agents.undo.git.own_changes import FileReplay
+from claudebench.agents.undo.journal import Journal
+from claudebench.agents.undo.plan import UndoPlanner
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

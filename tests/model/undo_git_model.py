@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.undo.model import UndoPlan
+    from claudebench.agents.undo.model import UndoPlan
 
 AGENTS = ("ada", "bob")
 FILES = ("a", "b", "lib/c", "lib/d")

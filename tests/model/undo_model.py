@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING, cast
 
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.agents.undo.model import CallStart, UndoSelection
 from claudebench.errors import Conflict, NotFound
-from claudebench.undo.model import CallStart, UndoSelection
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from claudebench.undo.model import EndedCall, UndoPlan
+    from claudebench.agents.undo.model import EndedCall, UndoPlan
 
 AGENTS = ("ada", "bob", "cy")
 TASKS = ("t-1", "t-2", "t-3", "t-4")

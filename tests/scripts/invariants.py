@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from claudebench.core.domains.tasks.stored_task import StoredTask, TaskState
 from claudebench.core.log.position import parse_position
 from claudebench.core.store.keys import prefix
-from claudebench.domains.tasks.stored_task import StoredTask, TaskState
 from claudebench.server.app import CATALOGUE
 
 if TYPE_CHECKING:

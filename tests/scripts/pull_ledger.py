@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.domains.changes import model, pull_requests
-from claudebench.domains.changes.store import ChangeStore
-from claudebench.domains.changes.takeovers import ChangeTakeOverRequest, TakeoverStore
-from claudebench.domains.tasks.model import NewTask, TaskAnswerRequest
+from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
+from claudebench.work.domains.changes import model, pull_requests
+from claudebench.work.domains.changes.store import ChangeStore
+from claudebench.work.domains.changes.takeovers import ChangeTakeOverRequest, TakeoverStore
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
 
     from claudebench.core.store.origin import Origin
     from claudebench.work.change import ChangeRecord
-    from claudebench.work.pull_requests.model import PullRequestRecord
+    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 WORKER = "w"
 URL = "https://forge.example/acme/shop/pull/40"

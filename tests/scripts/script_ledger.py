@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from tests.scripts import invariants
 
+from claudebench.core.domains.instances import model as instance_model
+from claudebench.core.domains.instances.instances import InstanceStore
+from claudebench.core.domains.tasks import model as task_model
+from claudebench.core.domains.tasks.store import TaskStore
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.instances import model as instance_model
-from claudebench.domains.instances.instances import InstanceStore
-from claudebench.domains.tasks import model as task_model
-from claudebench.domains.tasks.store import TaskStore
-from claudebench.domains.tasks.stored_task import task_to_create
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

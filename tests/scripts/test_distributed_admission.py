@@ -9,6 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from claudebench.base.timeouts import Timeouts
+from claudebench.core.domains.tasks import model
+from claudebench.core.domains.tasks.store import COUNTS, TaskStore
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.circuit_store import CircuitStore
 from claudebench.core.resilience.distributed import DistributedStrategy
@@ -22,12 +26,8 @@ from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.pubsub import PubSub
-from claudebench.domains.tasks import model
-from claudebench.domains.tasks.store import COUNTS, TaskStore
-from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.errors import ClaudeBenchError, LimitReached, NotFound, RateLimited, Unavailable
 from claudebench.server.app import SCRIPTS
-from claudebench.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND, Ledger, task_number
 
-from claudebench.domains.tasks.store import TaskStore
+from claudebench.core.domains.tasks.store import TaskStore
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -11,10 +11,8 @@ import msgspec
 import pytest
 from tests.scripts.script_ledger import HOUR, SECOND
 
-from claudebench.core.rpc.context import Caller
-from claudebench.core.rpc.envelope import CommandResult, Metadata
-from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.batch_runner import (
+from claudebench.base.identity import OPERATOR
+from claudebench.core.domains.coordination.batch_runner import (
     BatchCaller,
     BatchItems,
     BatchRunner,
@@ -22,15 +20,17 @@ from claudebench.domains.coordination.batch_runner import (
     Claim,
     ItemFailure,
 )
+from claudebench.core.rpc.context import Caller
+from claudebench.core.rpc.envelope import CommandResult, Metadata
+from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, InvalidParams, LimitReached, RateLimited, TimedOut, Unauthorized
-from claudebench.identity import OPERATOR
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
 
+    from claudebench.core.domains.coordination.batch_runner import StoredBatch
     from claudebench.core.rpc.dispatcher import Dispatcher
-    from claudebench.domains.coordination.batch_runner import StoredBatch
 
 LEASE_MS = 5 * SECOND
 CALLER = Caller()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.core.domains.events.wait import BEHIND
 from claudebench.core.log.cursors import Cursors
-from claudebench.domains.events.wait import BEHIND
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.changes import model
-from claudebench.domains.changes.store import ChangeStore
-from claudebench.domains.tasks.model import NewTask, TaskAnswerRequest
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, change_id_of
+from claudebench.work.domains.changes import model
+from claudebench.work.domains.changes.store import ChangeStore
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

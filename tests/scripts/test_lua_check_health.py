@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.scripts.script_ledger import SECOND
 
-from claudebench.domains.instances.health import HealthChecks, InstanceHealth
+from claudebench.core.domains.instances.health import HealthChecks, InstanceHealth
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

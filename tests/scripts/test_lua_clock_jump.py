@@ -11,16 +11,16 @@ from sqlalchemy import create_engine
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.cluster.servers import ANNOUNCE, LEASE_MS, LEAVE
+from claudebench.core.domains.tasks.model import TaskCreateRequest
+from claudebench.core.domains.tasks.projection import TaskProjection
+from claudebench.core.domains.tasks.store import CREATE
+from claudebench.core.domains.tasks.stored_task import task_to_create
+from claudebench.core.domains.tasks.tables import TASKS
 from claudebench.core.log.retention import TRIM
 from claudebench.core.record.log_reader import EXPIRABLE
 from claudebench.core.record.rows import parse_entry
 from claudebench.core.record.tables import METADATA
 from claudebench.core.store.keys import prefix
-from claudebench.domains.tasks.model import TaskCreateRequest
-from claudebench.domains.tasks.projection import TaskProjection
-from claudebench.domains.tasks.store import CREATE
-from claudebench.domains.tasks.stored_task import task_to_create
-from claudebench.domains.tasks.tables import TASKS
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

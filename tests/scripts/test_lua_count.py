@@ -8,9 +8,16 @@ from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 from tests.scripts.test_lua_cursor import ConsumerGroup
 from tests.scripts.test_lua_questions import Questions
 
+from claudebench.agents.domains.sessions.store import (
+    Activity,
+    Presence,
+    Session,
+    SessionCounts,
+    SessionSpec,
+    SessionStore,
+)
 from claudebench.core.log.cursors import GroupState
 from claudebench.core.log.position import parse_position
-from claudebench.domains.sessions.store import Activity, Presence, Session, SessionCounts, SessionSpec, SessionStore
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

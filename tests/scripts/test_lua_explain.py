@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND, Ledger
 
-from claudebench.domains.tasks.explanation import ExplanationStore, TaskExplanation
 from claudebench.errors import NotFound
+from claudebench.work.domains.backlog.explanation import ExplanationStore, TaskExplanation
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 from tests.scripts.script_ledger import Ledger
 
+from claudebench.core.domains.tasks.model import TaskCreateRequest
+from claudebench.core.domains.tasks.store import CREATE
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection, parse_info
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.resp import FUNCTION_VERSIONS_KEPT
 from claudebench.core.store.script import LuaChunk, ScriptError, StoreFunction
-from claudebench.domains.tasks.model import TaskCreateRequest
-from claudebench.domains.tasks.store import CREATE
-from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.errors import Internal, LimitReached
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import MINUTE, SECOND
 
-from claudebench.domains.fleet.gossip import GossipStore, Partition, SubjectView
+from claudebench.core.domains.fleet.gossip import GossipStore, Partition, SubjectView
 from claudebench.errors import LimitReached
 
 if TYPE_CHECKING:

@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 from tests.scripts.script_ledger import MINUTE
 
+from claudebench.core.domains.tasks.model import TaskCreateRequest
+from claudebench.core.domains.tasks.store import CLAIM, COMPLETE, CREATE
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.store.origin import Origin
-from claudebench.domains.tasks.model import TaskCreateRequest
-from claudebench.domains.tasks.store import CLAIM, COMPLETE, CREATE
-from claudebench.domains.tasks.stored_task import task_to_create
 from claudebench.errors import Conflict, LimitReached, NotFound
 
 if TYPE_CHECKING:

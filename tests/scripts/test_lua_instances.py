@@ -8,9 +8,9 @@ import pytest
 from msgspec import UNSET, Raw
 from tests.scripts.script_ledger import BEGINNING_MS, HOUR, MINUTE, SECOND, task_number
 
+from claudebench.agents.domains.activity.log_summary import LogSummaries
 from claudebench.core.store.keys import prefix
 from claudebench.core.telemetry.timestamps import iso
-from claudebench.domains.activity.log_summary import LogSummaries
 from claudebench.errors import LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
+from claudebench.agents.domains.leases.store import LeaseStore, TakenLeases
+from claudebench.agents.domains.sessions.store import Presence, Session, SessionSpec, SessionStore
+from claudebench.agents.repository.checkouts import FileLocation
 from claudebench.bench.drill.invariants import one_file_holder
-from claudebench.core.checkouts import FileLocation
-from claudebench.domains.leases.store import LeaseStore, TakenLeases
-from claudebench.domains.sessions.store import Presence, Session, SessionSpec, SessionStore
 from claudebench.errors import Stale
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.scripts.script_ledger import Ledger
 
-    from claudebench.domains.leases.store import HeldFile
+    from claudebench.agents.domains.leases.store import HeldFile
 
 SHOP = ("shop", "host:/shop")
 WORKTREE = ("shop", "host:/shop-2")

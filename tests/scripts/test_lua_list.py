@@ -10,7 +10,7 @@ import pytest
 from tests.scripts.script_ledger import Ledger, task_number
 from tests.support.tables import for_each_row
 
-from claudebench.domains.tasks import model
+from claudebench.core.domains.tasks import model
 from claudebench.errors import InvalidParams
 
 if TYPE_CHECKING:

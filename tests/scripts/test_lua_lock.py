@@ -10,8 +10,8 @@ from tests.scripts.script_ledger import HOUR, SECOND
 from tests.support.consensus import BOTH_ENGINES
 
 from claudebench.core.cluster.leadership import LEASE_MS, CurrentLeader, Leadership, StoreElection
+from claudebench.core.domains.coordination.locks import LISTED_MAX, LockOwner, LockTable
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.locks import LISTED_MAX, LockOwner, LockTable
 from claudebench.errors import LimitReached, Stale
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from claudebench.domains.system.problems import ProblemStore
-from claudebench.domains.undo.undo import CALL_ENDED
+from claudebench.agents.domains.undo.undo import CALL_ENDED
+from claudebench.work.domains.backlog.problems import ProblemStore
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

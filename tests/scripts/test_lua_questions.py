@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import HOUR
 
-from claudebench.domains.approvals.approvals import QuestionStore
-from claudebench.domains.approvals.coverage import Coverage
-from claudebench.domains.approvals.model import Answer, AnswerQuestion, AskedCall, Covers
+from claudebench.agents.domains.approvals.approvals import QuestionStore
+from claudebench.agents.domains.approvals.coverage import Coverage
+from claudebench.agents.domains.approvals.model import Answer, AnswerQuestion, AskedCall, Covers
 from claudebench.errors import Conflict, LimitReached
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.scripts.script_ledger import HOUR, MINUTE, task_number
 
+from claudebench.core.domains.tasks import model
 from claudebench.core.log.stream import EventLog
-from claudebench.domains.tasks import model
 from claudebench.errors import LimitReached, NotFound
 from claudebench.server.app import CATALOGUE
 

@@ -11,11 +11,11 @@ from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 
 from claudebench.core.cluster.leadership import LEASE_MS, Leadership, StoreElection
 from claudebench.core.delivery.pause import DeliveryPause
+from claudebench.core.domains.schedules.model import Missed, Overlap, ScheduleSpec, StoredSchedule
+from claudebench.core.domains.schedules.runner import ScheduleRunner
+from claudebench.core.domains.schedules.schedules import RunPlan, ScheduleRecord, ScheduleStore
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.schedules.model import Missed, Overlap, ScheduleSpec, StoredSchedule
-from claudebench.domains.schedules.runner import ScheduleRunner
-from claudebench.domains.schedules.schedules import RunPlan, ScheduleRecord, ScheduleStore
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.testing.conditions import eventually
 

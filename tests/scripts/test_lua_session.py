@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.domains.sessions.task_store import Handover, NoFreeTask, SessionTaskStore
-from claudebench.domains.tasks.model import NewTask
+from claudebench.agents.domains.sessions.task_store import Handover, NoFreeTask, SessionTaskStore
+from claudebench.core.domains.tasks.model import NewTask
 from claudebench.errors import Conflict, LimitReached, Stale
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
 
-    from claudebench.domains.sessions.tool_model import Outcome
+    from claudebench.agents.domains.sessions.tool_model import Outcome
 
 DAY = 86_400_000
 
@@ -69,7 +69,7 @@ async def test_a_silent_session_cannot_finish_what_another_one_has(ledger: Ledge
 
 async def test_a_full_queue_takes_all_tasks_or_none(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the tasks of a call do not all fit into the queue, none is added."""
-    monkeypatch.setattr("claudebench.domains.sessions.task_store.QUEUE_MAX", 3)
+    monkeypatch.setattr("claudebench.agents.domains.sessions.task_store.QUEUE_MAX", 3)
     await ledger.register("claude-1")
     await add(ledger, (), ())
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from tests.scripts.script_ledger import MINUTE
 
-from claudebench.domains.sessions.sessions import describe_session
-from claudebench.domains.sessions.store import Activity, Presence, Session, SessionSpec, SessionStore
+from claudebench.agents.domains.sessions.sessions import describe_session
+from claudebench.agents.domains.sessions.store import Activity, Presence, Session, SessionSpec, SessionStore
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

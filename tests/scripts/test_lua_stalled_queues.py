@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.scripts.script_ledger import HOUR, MINUTE, task_number
 
-from claudebench.domains.tasks.stalled_queues import StalledQueues
+from claudebench.core.domains.tasks.stalled_queues import StalledQueues
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from tests.scripts import invariants
 from tests.scripts.script_ledger import MINUTE
 
-from claudebench.domains.tasks.model import NewTask, TaskAnswerRequest
+from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
 
 if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger

@@ -11,8 +11,8 @@ from msgspec.structs import astuple
 from tests.scripts.script_ledger import HOUR, MINUTE, SECOND
 from tests.support.consensus import BOTH_ENGINES, ONLY_ETCD
 
+from claudebench.core.domains.coordination.etcd_votes import KEPT_S, EtcdVotes
 from claudebench.core.store.keys import KEYS, prefix
-from claudebench.domains.coordination.etcd_votes import KEPT_S, EtcdVotes
 from claudebench.errors import Conflict, LimitReached, NotFound
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tests.scripts.script_ledger import Ledger
     from tests.support.consensus import Decisions
 
-    from claudebench.domains.coordination.votes import VoteResult
+    from claudebench.core.domains.coordination.votes import VoteResult
 
 VOTES_MAX = 10_000
 KEYS_MAX = 10_000

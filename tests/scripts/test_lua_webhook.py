@@ -8,11 +8,11 @@ import pytest
 from tests.scripts.script_ledger import SECOND
 
 from claudebench.core.delivery.dead_letters import DeadLetter, DeadLetters
+from claudebench.core.domains.webhooks.model import StoredWebhook, WebhookSpec
+from claudebench.core.domains.webhooks.webhooks import WebhookStore
 from claudebench.core.log.cursors import Cursors, PartitionLease
 from claudebench.core.log.event import Event
 from claudebench.core.store.keys import KEYS
-from claudebench.domains.webhooks.model import StoredWebhook, WebhookSpec
-from claudebench.domains.webhooks.webhooks import WebhookStore
 from claudebench.errors import LimitReached, NotFound, Stale
 
 if TYPE_CHECKING:

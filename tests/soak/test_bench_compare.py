@@ -23,10 +23,10 @@ PLANTED = {
     "transport": ("server/transports/jsonrpc.py", "_parse_request"),
     "rpc": ("core/rpc/dispatcher.py", "dispatch"),
     "resilience": ("core/resilience/enforcement.py", "run"),
-    "guard": ("guard/engine.py", "_decide_shell"),
-    "domain": ("domains/tasks/tasks.py", "complete"),
+    "guard": ("agents/guard/engine.py", "_decide_shell"),
+    "domain": ("core/domains/tasks/tasks.py", "complete"),
     "store client": ("core/store/resp.py", "_settle"),
-    "store scripts": ("domains/tasks/scripts/claim.lua", "tasks.claim"),
+    "store scripts": ("core/domains/tasks/scripts/claim.lua", "tasks.claim"),
 }
 
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.shell import ShellScript, parse
-from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+from claudebench.base.shell import ShellScript, parse
+from claudebench.base.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
 if TYPE_CHECKING:
     from pathlib import Path

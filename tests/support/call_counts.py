@@ -84,8 +84,8 @@ def plant() -> None:
     signal.signal(signal.SIGUSR1, lambda *_: report(LATER_TURNS))
     patch = pytest.MonkeyPatch()
     if AT_MODEL_PACE in os.environ:
-        patch.setattr("claudebench.domains.usage.counter.COMBINED_S", 0)
-        patch.setattr("claudebench.domains.sessions.activity.SEND_AFTER_S", 0)
+        patch.setattr("claudebench.agents.domains.usage.counter.COMBINED_S", 0)
+        patch.setattr("claudebench.agents.domains.sessions.activity.SEND_AFTER_S", 0)
     # As under load, a request has no detailed trace.
     patch.setattr(tracing, "DETAILED_AT_ONCE", 0)
     patch.setattr(tracing, "DETAILED_EVERY_NS", 3600 * 10**9)

@@ -13,15 +13,15 @@ from uuid import uuid4
 import pytest
 
 from claudebench.core.cluster.leadership import LeaderElection, StoreElection
+from claudebench.core.domains.coordination.etcd_locks import EtcdLocks
+from claudebench.core.domains.coordination.etcd_state import EtcdState
+from claudebench.core.domains.coordination.etcd_votes import EtcdVotes
+from claudebench.core.domains.coordination.locks import LockTable, StoreLocks
+from claudebench.core.domains.coordination.state import SharedState, StoreState
+from claudebench.core.domains.coordination.votes import StoreVotes, VoteTable
 from claudebench.core.etcd.client import Etcd
 from claudebench.core.etcd.documents import Documents
 from claudebench.core.etcd.election import EtcdElection
-from claudebench.domains.coordination.etcd_locks import EtcdLocks
-from claudebench.domains.coordination.etcd_state import EtcdState
-from claudebench.domains.coordination.etcd_votes import EtcdVotes
-from claudebench.domains.coordination.locks import LockTable, StoreLocks
-from claudebench.domains.coordination.state import SharedState, StoreState
-from claudebench.domains.coordination.votes import StoreVotes, VoteTable
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.support.call_counts import CallCounter
 
-from claudebench.undo.model import CallStart
+from claudebench.agents.undo.model import CallStart
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.forge.discovery import ForgeLogin, open_login
-from claudebench.work.forge.http import ForgeToken
+from claudebench.work.forge.api.discovery import ForgeLogin, open_login
+from claudebench.work.forge.api.http import ForgeToken
 
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
-    from claudebench.work.forge.discovery import ForgeKind
-    from claudebench.work.forge.model import Forge, ForgeRepository
+    from claudebench.work.forge.api.discovery import ForgeKind
+    from claudebench.work.forge.api.model import Forge, ForgeRepository
 
 
 def connect(repository: ForgeRepository, kind: ForgeKind, token: str) -> AbstractAsyncContextManager[Forge]:

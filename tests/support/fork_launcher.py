@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, Self
 
-from claudebench.settings import PREFIX
+from claudebench.base.settings import PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -39,7 +39,12 @@ PRELOADED = (
     "rich.table",
     "tomlkit",
 )
-PRELOADED_PACKAGES = ("claudebench.backup", "claudebench.cli", "claudebench.client", "claudebench.server.dashboard")
+PRELOADED_PACKAGES = (
+    "claudebench.server.backup",
+    "claudebench.cli",
+    "claudebench.client",
+    "claudebench.server.dashboard",
+)
 STREAMS = 3
 
 
@@ -176,7 +181,7 @@ def _read_entry_points(group: str, _module_path: tuple[str, ...]) -> EntryPoints
 
 def _remember_entry_points() -> None:
     """Look for installed apps once, which is a tenth of a start. A process with another module path looks again."""
-    loader = import_module("claudebench.domains.apps.loader")
+    loader = import_module("claudebench.core.domains.apps.loader")
     _read_entry_points(loader.ENTRY_POINT_GROUP, tuple(sys.path[1:]))
     vars(loader)["entry_points"] = lambda group: _read_entry_points(group, tuple(sys.path))
 
@@ -189,7 +194,7 @@ def preload() -> None:
     for name in PRELOADED_PACKAGES:
         for module in walk_packages(import_module(name).__path__, f"{name}."):
             import_module(module.name)
-    import_module("claudebench.guard.rules.rule_layers").builtin_rules()
+    import_module("claudebench.agents.guard.rules.rule_layers").builtin_rules()
     server = import_module("claudebench.server.app")
     for command in server.COMMANDS:
         msgspec.json.Decoder(command.input)  # msgspec keeps what it finds out about the type

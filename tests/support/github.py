@@ -22,7 +22,7 @@ from tests.support.github_description import NODE_MODULES, load_description
 from tests.support.web_server import WebReply, scripted_web_server
 
 from claudebench.testing.store import free_port
-from claudebench.work.forge.model import ForgeRepository
+from claudebench.work.forge.api.model import ForgeRepository
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

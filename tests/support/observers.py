@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from claudebench.core.cluster import servers
 from claudebench.core.cluster.ping import SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
+from claudebench.core.domains.fleet import gossip
+from claudebench.core.domains.fleet.gossip import GossipStore
+from claudebench.core.domains.fleet.probes import ServerProbes
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.pubsub import PubSub
-from claudebench.domains.fleet import gossip
-from claudebench.domains.fleet.gossip import GossipStore
-from claudebench.domains.fleet.probes import ServerProbes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from tests.support.call_counts import CallCounter
 
+from claudebench.core.domains.audit.keys import load_or_create_keys
+from claudebench.core.domains.audit.writer import AuditWriter
 from claudebench.core.record.batch import EventBatch, ensure_positions, write_batch
 from claudebench.core.record.database import Database, DatabaseAddress
 from claudebench.core.record.log_reader import LogReader
-from claudebench.domains.audit.keys import load_or_create_keys
-from claudebench.domains.audit.writer import AuditWriter
 from claudebench.server.app import DOMAINS
 
 if TYPE_CHECKING:

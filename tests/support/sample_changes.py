@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from claudebench.work.change import change_id_of
+from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, PullRequestState
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import LANDED
-from claudebench.work.pull_requests.model import PullRequestRecord, PullRequestState
-from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient

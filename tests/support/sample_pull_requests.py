@@ -8,13 +8,13 @@ from msgspec.structs import replace
 from tests.support.sample_changes import WORKER, sample_change
 
 from claudebench.work.change import change_id_of
-from claudebench.work.forge.model import ForgeRepository
-from claudebench.work.pull_requests.model import PullRequestState
-from claudebench.work.pull_requests.records import PullRequestRecords
+from claudebench.work.forge.api.model import ForgeRepository
+from claudebench.work.merge_queue.pull_branch.model import PullRequestState
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
-    from claudebench.work.forge.model import CiState
+    from claudebench.work.forge.api.model import CiState
 
 SHOP = ForgeRepository("https://github.com", "acme", "shop")
 

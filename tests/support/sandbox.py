@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
+from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
 
 PROBLEM = find_sandbox_problem()
 needs_sandbox = pytest.mark.skipif(bool(PROBLEM), reason=PROBLEM)

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
-from claudebench.machine.member_token import parse_token
+from claudebench.base.machine.member_token import parse_token
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from claudebench.timeouts import Timeouts
+from claudebench.base.timeouts import Timeouts
 
 
 def timeouts_env(**seconds: float) -> dict[str, str]:

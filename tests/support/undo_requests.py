@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.undo.journal import Journal
-from claudebench.undo.model import CallStart, UndoLimits, UndoSelection, list_discards
-from claudebench.undo.requests import UndoRequests
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.undo.journal import Journal
+from claudebench.agents.undo.model import CallStart, UndoLimits, UndoSelection, list_discards
+from claudebench.agents.undo.requests import UndoRequests
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-    from claudebench.undo.model import UndoPlan
+    from claudebench.agents.undo.model import UndoPlan
 
 Result = TypeVar("Result")
 LIMITS = UndoLimits(days=7, bytes=2**30)

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-import claudebench.domains.instances.projection
-import claudebench.domains.tasks.tables  # noqa: F401 - their tables
+import claudebench.core.domains.instances.projection
+import claudebench.core.domains.tasks.tables  # noqa: F401 - their tables
 from claudebench.core.record.database import Database, DatabaseAddress
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from claudebench.amounts import format_cost, format_number, format_tokens
+from claudebench.base.amounts import format_cost, format_number, format_tokens
 
 
 def test_counts_have_at_most_three_digits() -> None:

@@ -28,14 +28,14 @@ def test_a_new_domain_may_not_import_the_store_of_another(tmp_path: Path) -> Non
     """A package that is added to domains/ is refused without any change of the contracts."""
     shutil.copytree(ROOT / "src", tmp_path / "src", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    example = tmp_path / "src" / "claudebench" / "domains" / "example"
+    example = tmp_path / "src" / "claudebench" / "core" / "domains" / "example"
     example.mkdir()
     (example / "__init__.py").write_text("")
-    (example / "handlers.py").write_text("from claudebench.domains.tasks.model import Task\n")
+    (example / "handlers.py").write_text("from claudebench.core.domains.tasks.model import Task\n")
     allowed = lint(tmp_path)
-    (example / "handlers.py").write_text("from claudebench.domains.tasks.store import TaskStore\n")
+    (example / "handlers.py").write_text("from claudebench.core.domains.tasks.store import TaskStore\n")
     refused = lint(tmp_path)
 
     assert allowed.returncode == 0, allowed.stdout + allowed.stderr
     assert refused.returncode == 1, refused.stdout + refused.stderr
-    assert "claudebench.domains.example.handlers -> claudebench.domains.tasks.store" in refused.stdout
+    assert "claudebench.core.domains.example.handlers -> claudebench.core.domains.tasks.store" in refused.stdout

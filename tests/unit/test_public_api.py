@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, get_origin
 import pytest
 
 import claudebench
-import claudebench.shell
+import claudebench.base.shell
 import claudebench.testing
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def public_members(name: str, value: object) -> Iterator[tuple[str, object]]:
 
 
 @pytest.mark.parametrize(
-    "package", [claudebench, claudebench.testing, claudebench.shell], ids=lambda each: each.__name__
+    "package", [claudebench, claudebench.testing, claudebench.base.shell], ids=lambda each: each.__name__
 )
 def test_every_public_name_is_documented(package: ModuleType) -> None:
     """Each public class, function and method has a docstring."""

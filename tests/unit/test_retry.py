@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from claudebench.retry import ExponentialBackoff, doubled_s, format_wait
+from claudebench.base.retry import ExponentialBackoff, doubled_s, format_wait
 
 
 def test_the_limit_doubles_up_to_the_most() -> None:

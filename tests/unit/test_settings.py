@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.base.settings import FIELDS, load, user_file
 from claudebench.cli.main import app
 from claudebench.errors import SettingsError
-from claudebench.settings import FIELDS, load, user_file
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from opentelemetry import trace
 
-from claudebench.trace_context import continue_trace, current_traceparent
+from claudebench.base.trace_context import continue_trace, current_traceparent
 
 if TYPE_CHECKING:
     import pytest

@@ -15,9 +15,9 @@ from benchmarks.agents.real_clients.instant_hook import serve_instant_hook
 from tests.clients.agents import AGENTS, User
 from tests.support.git import git
 
-from claudebench.agents.codex.unattended import SANDBOX, CodexPreset
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import Server
+from claudebench.work.presets.codex.unattended import SANDBOX, CodexPreset
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -36,7 +36,7 @@ def _family(pid: int) -> list[psutil.Process]:
 def _name_part(process: psutil.Process) -> str:
     if process.name().startswith(("valkey", "redis")):
         return "store"
-    return "undo" if "claudebench.undo" in " ".join(process.cmdline()) else "server"
+    return "undo" if "claudebench.agents.undo" in " ".join(process.cmdline()) else "server"
 
 
 def _own_ms(process: psutil.Process) -> float:

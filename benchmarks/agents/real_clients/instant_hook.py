@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from tests.integration.repositories import write_files
 
-from claudebench.agents.codex.settings import HOOK_INPUTS
+from claudebench.agents.adapters.codex.settings import HOOK_INPUTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -1,5 +1,4 @@
-"""One package for each agent of `known_agents`, with its `adapter` and its `settings`.
+"""Coding agents: connects them to the server, checks their tool calls, and tracks their sessions, usage and changes.
 
-`setup` changes settings files, `checks` tests the result, and `programs` has the hook and MCP programs that agents
-start.
+`domains/` and `ledger/` are the server's commands and Lua for agents. The other packages need no server.
 """

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.bench import scripted_agent
 from claudebench.errors import SettingsError
 from claudebench.testing.server import isolated_environment
-from claudebench.work.git import OWN_IDENTITY
+from claudebench.work.git.command import OWN_IDENTITY
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

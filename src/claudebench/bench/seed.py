@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any, Self, cast
 import hiredis
 import msgspec
 
+from claudebench.core.domains.instances.instances import REGISTER
+from claudebench.core.domains.tasks.model import TaskCreateRequest
+from claudebench.core.domains.tasks.store import ASSIGN, CREATE, UNASSIGN, UPDATE, TaskChanges
+from claudebench.core.domains.tasks.stored_task import task_to_create
 from claudebench.core.store.keys import prefix
-from claudebench.domains.instances.instances import REGISTER
-from claudebench.domains.tasks.model import TaskCreateRequest
-from claudebench.domains.tasks.store import ASSIGN, CREATE, UNASSIGN, UPDATE, TaskChanges
-from claudebench.domains.tasks.stored_task import task_to_create
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

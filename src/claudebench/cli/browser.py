@@ -21,9 +21,9 @@ def open_browser(url: str) -> bool:
     the code from other users. For any other server, the browser gets the address of a temporary local listener, which
     redirects only this user to the login URL. A private file would not work, because a snap browser cannot read it.
     """
-    from claudebench.machine.lock_file import read_server_url
-    from claudebench.machine.peer_user import find_peer_user
-    from claudebench.settings import LOOPBACK, load
+    from claudebench.base.machine.lock_file import read_server_url
+    from claudebench.base.machine.peer_user import find_peer_user
+    from claudebench.base.settings import LOOPBACK, load
 
     own_server = urlsplit(read_server_url(load().data_dir) or "")
     if own_server.hostname in LOOPBACK and own_server.netloc == urlsplit(url).netloc:

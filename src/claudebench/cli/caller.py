@@ -34,7 +34,7 @@ def default_workspace() -> str:
     """Return the workspace that commands use without `--workspace`. Outside a repository, it is the server default."""
     if name := os.environ.get("CLAUDEBENCH_WORKSPACE") or current_workspace():
         return name
-    from claudebench.settings import load
+    from claudebench.base.settings import load
 
     return load().workspace
 
@@ -82,7 +82,7 @@ def is_run_by_agent() -> bool:
     """Guess from variables and process names whether a coding agent has started this process."""
     import psutil
 
-    from claudebench.known_agents import KNOWN_AGENTS
+    from claudebench.base.known_agents import KNOWN_AGENTS
 
     if any(map(os.environ.get, AGENT_VARIABLES)):
         return True
@@ -97,7 +97,7 @@ def is_run_by_agent() -> bool:
 
 def current_user_name() -> str:
     """Return the user's login name, converted to a valid instance name."""
-    from claudebench.identity import RESERVED_NAMES
+    from claudebench.base.identity import RESERVED_NAMES
 
     name = re.sub(r"[^a-z0-9]+", "-", getpass.getuser().lower()).strip("-")[:32]
     return name if name and name not in RESERVED_NAMES else "person"

@@ -21,6 +21,10 @@ from urllib.parse import quote, unquote
 
 import click
 
+from claudebench.base.machine.member_token import prove_token
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.machine.peer_user import find_peer_user
+from claudebench.base.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 from claudebench.cli.caller import current_user_name, current_workspace, is_run_by_agent, is_run_by_worker, require_user
 from claudebench.cli.output import format_cell, print_note
 from claudebench.client import client
@@ -40,10 +44,6 @@ from claudebench.errors import (
     UnknownCommand,
     from_wire,
 )
-from claudebench.machine.member_token import prove_token
-from claudebench.machine.membership import find_membership
-from claudebench.machine.peer_user import find_peer_user
-from claudebench.machine.workspace import as_exact, expand_workspace, read_names, without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -112,7 +112,7 @@ def start_own_server(url: str) -> None:
     """Start the user's own server if `url` is empty and one has been set up. If it fails to start, print the reason."""
     if not url and not find_membership():
         from claudebench.agents.programs.server_start import ABSENT, ServerStarter
-        from claudebench.settings import load
+        from claudebench.base.settings import load
 
         problem = ServerStarter(load().data_dir).ensure_running(within_s=START_WITHIN_S)
         if problem not in {"", ABSENT}:

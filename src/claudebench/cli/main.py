@@ -81,8 +81,8 @@ def _report_old_server() -> None:
     options = {word.partition("=")[0] for word in sys.argv}
     if os.environ.get("CLAUDEBENCH_URL") or options & {"--url", "--data-dir", "--help", "-h"}:
         return
-    from claudebench.machine.lock_file import describe_old_server
-    from claudebench.settings import load
+    from claudebench.base.machine.lock_file import describe_old_server
+    from claudebench.base.settings import load
 
     with suppress(ClaudeBenchError):  # the command itself reports invalid settings
         if difference := describe_old_server(load().data_dir):

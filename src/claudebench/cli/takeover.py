@@ -16,31 +16,31 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from claudebench.agents.unattended import resume_interactively
+from claudebench.base.machine.forge_tokens import read_withheld
 from claudebench.cli import output
 from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import ReviewProgress, announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.worker.job import FailTask
+from claudebench.client.worker.outcome import log
 from claudebench.errors import Conflict, SettingsError, count_noun
-from claudebench.machine.forge_tokens import read_withheld
-from claudebench.work import git
-from claudebench.work.git import GitError
+from claudebench.work.git import command as git
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import is_taken_over, list_names, quote_output
+from claudebench.work.presets.unattended import resume_interactively
 from claudebench.work.programs.program import Unguarded
+from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
+from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.review.repository import open_queue
-from claudebench.work.sandbox.bubblewrap import SandboxNotStarted, find_sandbox_problem
-from claudebench.work.sandbox.server_check import require_closed_server
-from claudebench.work.takeover import hold
-from claudebench.work.takeover.confined import run_confined
-from claudebench.work.takeover.landing import land_submitted
+from claudebench.work.runner.takeover import hold
+from claudebench.work.runner.takeover.confined import run_confined
+from claudebench.work.runner.takeover.landing import land_submitted
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
-from claudebench.worker.job import FailTask
-from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -199,9 +199,9 @@ def _find_calls(client: TerminalClient, target: str) -> list[SavedCall]:
     """Return a target's calls. Also switch the client to their workspace and to a long timeout."""
     from msgspec import convert
 
+    from claudebench.base.machine.workspace import as_exact
     from claudebench.cli.client import select_workspace_of
     from claudebench.client.generated.types import SavedCalls
-    from claudebench.machine.workspace import as_exact
 
     client.timeout_s = REPLY_WITHIN_S
     reply = client.call("undo.list", target=target, allWorkspaces=not client.workspace, limit=200)
@@ -224,7 +224,7 @@ def _to_snapshot_paths(paths: tuple[Path, ...], calls: list[SavedCall]) -> list[
     A path inside the calls' checkouts becomes absolute. A path in another worktree becomes relative to that worktree,
     so that the server finds the same file in the calls' checkouts. Any other path is sent as it was typed.
     """
-    from claudebench.machine.repository import find_repository
+    from claudebench.base.machine.repository import find_repository
 
     converted = []
     for path in paths:

@@ -1,1 +1,1 @@
-"""The Python client: runs the commands of a server. It does not import the server."""
+"""The Python client, which runs a server's commands, and Python workers. Neither imports the server."""

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.machine.peer_user import UNKNOWN_USER, find_server_user
 from claudebench.errors import SettingsError
-from claudebench.machine.membership import find_membership
-from claudebench.machine.peer_user import UNKNOWN_USER, find_server_user
 
 if TYPE_CHECKING:
-    from claudebench.machine.peer_user import ConnectedSocket
+    from claudebench.base.machine.peer_user import ConnectedSocket
 
 TOKEN_CHARS_MAX = 4096
 TOKEN_VARIABLE = "CLAUDEBENCH_TOKEN"  # noqa: S105 - the name of a variable
@@ -74,8 +74,8 @@ def find_own_server() -> str:
     """Return the default URL: the server that the user has joined, else their running one, else the configured one."""
     if joined := find_membership():
         return joined.url
-    from claudebench.machine.lock_file import read_remembered_port, read_server_url  # noqa: PLC0415 - not with a URL
-    from claudebench.settings import load  # noqa: PLC0415 - slow to import
+    from claudebench.base.machine.lock_file import read_remembered_port, read_server_url  # noqa: PLC0415 - not with a URL
+    from claudebench.base.settings import load  # noqa: PLC0415 - slow to import
 
     settings = load()
     if url := read_server_url(settings.data_dir):
@@ -93,7 +93,7 @@ def find_current_workspace(directory: Path | None = None) -> tuple[str, tuple[st
 
     The notes contain text of the repository, which can hold control characters.
     """
-    from claudebench.machine.workspace import find_workspace_and_notes  # noqa: PLC0415 - not needed with a workspace
+    from claudebench.base.machine.workspace import find_workspace_and_notes  # noqa: PLC0415 - not needed with a workspace
 
     try:
         return find_workspace_and_notes(directory or Path.cwd())
@@ -107,7 +107,7 @@ def check_workspace(name: str) -> str:
     Raises:
         SettingsError: it is not valid.
     """
-    from claudebench.machine.workspace import EXACT, WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
+    from claudebench.base.machine.workspace import EXACT, WORKSPACE_RULE, is_workspace  # noqa: PLC0415 - see above
 
     if name and not is_workspace(name.removesuffix(EXACT)):
         raise SettingsError(f"the workspace {name[:60]!r} is not valid; {WORKSPACE_RULE}")

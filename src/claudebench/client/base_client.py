@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
+from claudebench.base.machine.membership import find_membership
 from claudebench.client import address, calls
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable, from_wire
-from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
+    from claudebench.base.machine.peer_user import ConnectedSocket
     from claudebench.client.connection import Response
-    from claudebench.machine.peer_user import ConnectedSocket
 
 T = TypeVar("T")
 TIMEOUT_S = 30.0
@@ -213,7 +213,7 @@ def find_default_workspace(directory: Path | None = None) -> str:
     """Return the workspace that the environment names, else the workspace of `directory` or the working directory."""
     if name := os.environ.get(address.WORKSPACE_VARIABLE):
         return name
-    from claudebench.machine.workspace import as_exact  # noqa: PLC0415 - not needed with a workspace
+    from claudebench.base.machine.workspace import as_exact  # noqa: PLC0415 - not needed with a workspace
 
     name, notes = address.find_current_workspace(directory)
     for note in notes:

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from claudebench.base.retry import ExponentialBackoff
+from claudebench.base.trace_context import TRACEPARENT, current_traceparent
 from claudebench.client.generated.kinds import REPEATABLE
 from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable, from_wire
-from claudebench.retry import ExponentialBackoff
-from claudebench.trace_context import TRACEPARENT, current_traceparent
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import structlog
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.errors import ClaudeBenchError
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping

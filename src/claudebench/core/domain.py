@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
     from types import ModuleType
 
+    from claudebench.base.settings import Settings
     from claudebench.core.background import Loop
     from claudebench.core.log.event import Catalogue, EventType
     from claudebench.core.record.projection import Projection
@@ -53,7 +54,6 @@ if TYPE_CHECKING:
     from claudebench.core.rpc.command_docs import CommandDocs
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.script import LuaScript
-    from claudebench.settings import Settings
 
 T = TypeVar("T")
 

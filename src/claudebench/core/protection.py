@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta
 
 if TYPE_CHECKING:
-    from claudebench.identity import Identity
+    from claudebench.base.identity import Identity
 
 
 class ProtectionGap(msgspec.Struct, rename="camel", frozen=True, kw_only=True, omit_defaults=True):

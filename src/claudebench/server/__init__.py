@@ -1,1 +1,1 @@
-"""The server: composition and transports."""
+"""The server process: composes the domains of all parts, and adds transports, access, the dashboard and backups."""

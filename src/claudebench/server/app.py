@@ -11,7 +11,11 @@ from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from claudebench import __version__
-from claudebench.backup.before_update import reversible_start
+from claudebench.agents.domains.hooks.chain import HookChain, create_links, is_hook
+from claudebench.agents.domains.sessions.store import SessionStore
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.base.machine.build import PACKAGE, running_build
+from claudebench.base.machine.workspace import EXACT, expand_workspace, is_workspace
 from claudebench.core.background import Background, every
 from claudebench.core.cluster.consensus import ConsensusEngine
 from claudebench.core.cluster.halts import Halts
@@ -19,9 +23,21 @@ from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.domain import CORE, Domain, Services
+from claudebench.core.domains.apps.loader import load_apps
+from claudebench.core.domains.coordination.batch_runner import BatchRunner
+from claudebench.core.domains.fleet.probes import ServerProbes
+from claudebench.core.domains.instances.instances import InstanceStore
+from claudebench.core.domains.members.task_tokens import TaskTokens
+from claudebench.core.domains.schedules.runner import ScheduleRunner
+from claudebench.core.domains.system.metrics import METRICS_TOPIC, MetricsCollector
+from claudebench.core.domains.tasks.lost_tasks import OpenLosses
+from claudebench.core.domains.tasks.schedulers import Schedulers
+from claudebench.core.domains.tasks.stalled_queues import StalledQueues
+from claudebench.core.domains.tasks.store import TaskStore
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import Cursors
 from claudebench.core.log.event import Catalogue
+from claudebench.core.log.masked_copies import mask_copy
 from claudebench.core.log.retention import LogTrimmer
 from claudebench.core.log.spool import Spool
 from claudebench.core.log.stream import EventLog
@@ -37,25 +53,8 @@ from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.pauses import EventLoopMonitor, GarbageCollectorMonitor
 from claudebench.core.telemetry.span_export import start_export
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.apps.loader import load_apps
-from claudebench.domains.changes.store import ChangeStore
-from claudebench.domains.coordination.batch_runner import BatchRunner
-from claudebench.domains.fleet.probes import ServerProbes
-from claudebench.domains.hooks.chain import HookChain, create_links, is_hook
-from claudebench.domains.instances.instances import InstanceStore
-from claudebench.domains.members.task_tokens import TaskTokens
-from claudebench.domains.schedules.runner import ScheduleRunner
-from claudebench.domains.sessions.store import SessionStore
-from claudebench.domains.system.metrics import METRICS_TOPIC, MetricsCollector
-from claudebench.domains.tasks.lost_tasks import OpenLosses
-from claudebench.domains.tasks.schedulers import Schedulers
-from claudebench.domains.tasks.stalled_queues import StalledQueues
-from claudebench.domains.tasks.store import TaskStore
 from claudebench.errors import InvalidParams, SettingsError, Unauthorized
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.secrets.copies import mask_copy
-from claudebench.machine.build import PACKAGE, running_build
-from claudebench.machine.workspace import EXACT, expand_workspace, is_workspace
+from claudebench.server.backup.before_update import reversible_start
 from claudebench.server.health.backlog import BacklogMonitor
 from claudebench.server.health.derived_views import find_late_views
 from claudebench.server.health.installation import InstallationChecks
@@ -63,43 +62,45 @@ from claudebench.server.health.maintenance import Maintenance
 from claudebench.server.record import ServerRecord
 from claudebench.server.store import ChildSpec, ServerStore, open_data_dir
 from claudebench.server.subscribers import make_subscribers
+from claudebench.work.domains.changes.store import ChangeStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.base.identity import Identity
+    from claudebench.base.settings import Settings
     from claudebench.core.delivery.subscriber_service import SubscriberService
+    from claudebench.core.domains.apps.loader import LoadedApps
+    from claudebench.core.domains.system.model import Health
     from claudebench.core.telemetry.span_export import SpanExport
-    from claudebench.domains.apps.loader import LoadedApps
-    from claudebench.domains.system.model import Health
-    from claudebench.identity import Identity
     from claudebench.server.transports.access_policy import ServerTokens
-    from claudebench.settings import Settings
 
 DOMAINS: tuple[Domain, ...] = tuple(
-    import_module(f"claudebench.domains.{name}.domain").DOMAIN
+    import_module(f"claudebench.{name}.domain").DOMAIN
     for name in (
-        "tasks",
-        "changes",
-        "instances",
-        "undo",
-        "sessions",
-        "hooks",
-        "halts",
-        "usage",
-        "members",
-        "leases",
-        "approvals",
-        "events",
-        "activity",
-        "traces",
-        "webhooks",
-        "schedules",
-        "resilience",
-        "coordination",
-        "fleet",
-        "audit",
-        "system",
-        "apps",
+        "core.domains.tasks",
+        "work.domains.changes",
+        "work.domains.backlog",
+        "core.domains.instances",
+        "agents.domains.undo",
+        "agents.domains.sessions",
+        "agents.domains.hooks",
+        "agents.domains.halts",
+        "agents.domains.usage",
+        "core.domains.members",
+        "agents.domains.leases",
+        "agents.domains.approvals",
+        "core.domains.events",
+        "agents.domains.activity",
+        "core.domains.traces",
+        "core.domains.webhooks",
+        "core.domains.schedules",
+        "core.domains.resilience",
+        "core.domains.coordination",
+        "core.domains.fleet",
+        "core.domains.audit",
+        "core.domains.system",
+        "core.domains.apps",
     )
 )
 ALL = (CORE, *DOMAINS)

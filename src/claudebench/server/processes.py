@@ -22,19 +22,19 @@ from itertools import count
 from threading import Thread
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.build import RESTART, was_replaced
 from claudebench.core.background import Background, RestartLoop
 from claudebench.core.cluster.servers import Servers
-from claudebench.domains.system.metrics import MetricsCollector
+from claudebench.core.domains.system.metrics import MetricsCollector
 from claudebench.errors import Unavailable
-from claudebench.machine.build import RESTART, was_replaced
 from claudebench.server.store import ChildSpec
 from claudebench.server.transports.http_server import HttpProtocol, HttpServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.base.settings import Settings
     from claudebench.server.app import App
-    from claudebench.settings import Settings
 
 CHILD = (sys.executable, "-P", "-m", "claudebench", "up", "--child")
 READ_BYTES_MAX = 2**18  # of one read of the event loop

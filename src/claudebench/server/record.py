@@ -13,6 +13,9 @@ import msgspec
 import structlog
 
 from claudebench.core.cluster.servers import Servers
+from claudebench.core.domains.audit.audit import AuditService
+from claudebench.core.domains.audit.keys import load_or_create_keys
+from claudebench.core.domains.audit.writer import AuditWriter
 from claudebench.core.log.cursors import Cursors
 from claudebench.core.log.spool import Spool
 from claudebench.core.record.database import Database
@@ -25,9 +28,6 @@ from claudebench.core.record.store_identity import StoreIdentity
 from claudebench.core.store.lease import RoleLeases
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Rotation, Workspaces
-from claudebench.domains.audit.audit import AuditService
-from claudebench.domains.audit.keys import load_or_create_keys
-from claudebench.domains.audit.writer import AuditWriter
 from claudebench.errors import Unavailable
 from claudebench.server import record_process
 

@@ -23,18 +23,18 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
+from claudebench.base.machine.build import was_replaced
+from claudebench.base.secrets.redaction import OWN_TOKENS
+from claudebench.core.domains.audit.writer import append_rows
 from claudebench.core.record.batch import EventBatch, write_batch
 from claudebench.core.record.database import Database
 from claudebench.core.record.rows import parse_entry
-from claudebench.domains.audit.writer import append_rows
-from claudebench.guard.secrets.redaction import OWN_TOKENS
-from claudebench.machine.build import was_replaced
 
 if TYPE_CHECKING:
     from claudebench.core.background import Sleep
+    from claudebench.core.domains.audit.hash_chain import AuditChainState
+    from claudebench.core.domains.audit.writer import AuditWriter
     from claudebench.core.record.projector import Projector
-    from claudebench.domains.audit.hash_chain import AuditChainState
-    from claudebench.domains.audit.writer import AuditWriter
 
 log = structlog.get_logger("claudebench")
 CHECK_EVERY_S = 1.0

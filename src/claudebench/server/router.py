@@ -12,19 +12,19 @@ from weakref import WeakValueDictionary
 import msgspec
 from msgspec.structs import replace
 
+from claudebench.agents.domains.sessions.directory import SessionDirectory
+from claudebench.agents.domains.usage.counter import UsageCounter
+from claudebench.base.identity import OWN_AGENT, Identity
 from claudebench.core.cluster.ping import PING_PATH, SERVER_HEADER
 from claudebench.core.cluster.servers import Servers
+from claudebench.core.domains.tasks.waiting_claims import WaitingClaims
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import log_internal_error
 from claudebench.core.rpc.event_waits import EventWaits
 from claudebench.core.rpc.stages import STAGED_CALLS_MIN, next_stage
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.sessions.directory import SessionDirectory
-from claudebench.domains.tasks.waiting_claims import WaitingClaims
-from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import ClaudeBenchError, NotFound, Unauthorized, Unavailable, UnknownCommand
-from claudebench.identity import OWN_AGENT, Identity
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.access_control import READ_METHODS, SESSION_PATH, AccessControl
 from claudebench.server.dashboard import assets, updates

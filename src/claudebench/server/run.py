@@ -23,22 +23,22 @@ import structlog
 import uvloop
 
 from claudebench import __version__
+from claudebench.base.machine.build import running_build
+from claudebench.base.secrets.redaction import masked
+from claudebench.base.settings import user_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.guard.secrets.redaction import masked
-from claudebench.machine.build import running_build
 from claudebench.server.app import App
 from claudebench.server.processes import ProcessGroup, read_child_spec
 from claudebench.server.router import RequestRouter
 from claudebench.server.transports.connections import HOOK_RESERVE
 from claudebench.server.transports.http_server import BACKLOG, HttpServer
-from claudebench.settings import user_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from claudebench.settings import Settings
+    from claudebench.base.settings import Settings
 
     Callback = Callable[[], None]
 

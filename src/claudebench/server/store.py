@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 
+from claudebench.base.secrets.redaction import OWN_TOKENS
 from claudebench.core.log import stream
 from claudebench.core.rollback.witness import Witness
 from claudebench.core.rollback.witness_file import WITNESS_FILE, WitnessFile
@@ -23,18 +24,17 @@ from claudebench.core.store.requirements import LATE_STREAMS, NO_AOF, describe_l
 from claudebench.core.store.schema_version import check_schema_version
 from claudebench.core.store.server import EmbeddedStore
 from claudebench.errors import SettingsError
-from claudebench.guard.secrets.redaction import OWN_TOKENS
 from claudebench.server.transports.access_policy import TOKEN_FILES, ServerTokens
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from contextlib import AsyncExitStack
 
+    from claudebench.base.settings import Settings
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.datadir import DataDir
     from claudebench.core.store.script import LuaScript
-    from claudebench.settings import Settings
 
 log = structlog.get_logger("claudebench")
 OWN_CLIENTS = 3  # the connections for commands, for reads that wait, and for Pub/Sub

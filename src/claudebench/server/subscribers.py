@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.base.secrets.redaction import masked
 from claudebench.core.cluster.leadership import Leadership
 from claudebench.core.delivery.bus import BusDependencies
 from claudebench.core.delivery.dead_letters import DeadLetters
 from claudebench.core.delivery.pause import DeliveryPause
 from claudebench.core.delivery.subscriber_service import SubscriberService
+from claudebench.core.domains.apps.loader import LoadedApps
+from claudebench.core.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import Cursors
 from claudebench.core.log.stream import EventLog
@@ -17,9 +20,6 @@ from claudebench.core.patterns.switchover import Switchover
 from claudebench.core.store.pubsub import PubSub
 from claudebench.core.store.workspaces import Rotation, Workspaces
 from claudebench.core.telemetry.tracing import Tracer
-from claudebench.domains.apps.loader import LoadedApps
-from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.guard.secrets.redaction import masked
 
 if TYPE_CHECKING:
     from collections.abc import Callable

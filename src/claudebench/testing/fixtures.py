@@ -10,8 +10,8 @@ from uuid import uuid4
 import pytest
 
 from claudebench.client import address
+from claudebench.client.worker.worker import Worker
 from claudebench.testing.server import Server, serve
-from claudebench.worker.worker import Worker
 
 
 @pytest.fixture(scope="session")

@@ -30,6 +30,7 @@ ChangeId = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)", extra={"form": "
 RevisionNumber = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
 Fingerprint = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)", extra={"form": "32 hexadecimal digits"})]
 CommitId = Annotated[str, Meta(max_length=64)]
+CiState = Literal["none", "pending", "passed", "failed", "needs_person"]
 
 
 class ChangeState(StrEnum):

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
 import msgspec
 
+from claudebench.client.worker.job import to_utf8
 from claudebench.errors import join_names
-from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import pytest_asyncio
 
-from claudebench.agents.claude_code.settings import add_guard
-from claudebench.agents.claude_code.settings_check import find_problem
+from claudebench.agents.adapters.claude_code.settings import add_guard
+from claudebench.agents.adapters.claude_code.settings_check import find_problem
+from claudebench.agents.domains.hooks.config_change import REMOVAL_PERMIT, permit_hook_removal
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.domains.hooks.config_change import REMOVAL_PERMIT, permit_hook_removal
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

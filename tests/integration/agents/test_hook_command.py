@@ -15,7 +15,7 @@ from tests.support.stream_server import stream_server
 
 from claudebench.agents.programs import hook_command
 from claudebench.agents.programs.light_http import post, workspace_header
-from claudebench.machine.workspace import join_workspace
+from claudebench.base.machine.workspace import join_workspace
 
 if TYPE_CHECKING:
     from claudebench.testing import Server

@@ -19,9 +19,9 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.integration.repositories import scratch_repository
 
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.machine.lock_file import read_remembered_port
 from claudebench.cli.setup.user_service import UNIT, launchd_agent, systemd_unit
-from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.machine.lock_file import read_remembered_port
 from claudebench.testing import serve
 
 if TYPE_CHECKING:

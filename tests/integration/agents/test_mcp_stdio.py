@@ -17,8 +17,8 @@ import pytest
 import pytest_asyncio
 from tests.support import other_user
 
-from claudebench.agents.codex import settings
-from claudebench.agents.codex.settings import HOOK_INPUTS
+from claudebench.agents.adapters.codex import settings
+from claudebench.agents.adapters.codex.settings import HOOK_INPUTS
 from claudebench.agents.programs import mcp_stdio, server_start
 from claudebench.agents.programs.light_http import post
 from claudebench.testing import Server, eventually, serve

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.stream_server import stream_server
 
-from claudebench.agents.opencode.settings import add
+from claudebench.agents.adapters.opencode.settings import add
 from claudebench.agents.setup.server_link import ServerLink
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ import pytest
 from tests.integration.approvals.test_approvals import Agent, Person, person, started
 from tests.integration.command_line import run_command
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_loader import RuleLoader
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

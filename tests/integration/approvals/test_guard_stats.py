@@ -12,9 +12,9 @@ from tests.integration.approvals.test_approvals import PUSH, Agent, Person, pers
 from tests.integration.command_line import run_command
 from tests.support.terminal import open_terminal
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_loader import RuleLoader
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_loader import RuleLoader
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -16,14 +16,14 @@ from tests.integration.approvals.test_approvals import PUSH, Agent, Person, star
 from tests.integration.command_line import run_command
 from tests.support.terminal import run_on_terminal
 
+from claudebench.agents.domains.approvals.approvals import QuestionStore
+from claudebench.agents.domains.approvals.coverage import Coverage
+from claudebench.agents.domains.approvals.model import AskedCall, Covers
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.approvals.approvals import QuestionStore
-from claudebench.domains.approvals.coverage import Coverage
-from claudebench.domains.approvals.model import AskedCall, Covers
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually, faults, serve
 

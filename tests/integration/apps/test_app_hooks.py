@@ -18,7 +18,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 HOOKS = """
 import time
 from claudebench import hook
-from claudebench.guard.model import Decision
+from claudebench.agents.guard.model import Decision
 
 def line(call):
     return call.params["command"] if call.tool == "Bash" else ""

@@ -16,7 +16,7 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 from tests.scripts.server_load import store_of
 
-from claudebench.agents.supported import AGENTS as AGENTS_BY_NAME
+from claudebench.agents.doctor.supported import AGENTS as AGENTS_BY_NAME
 from claudebench.core.log.cursors import Cursors
 from claudebench.core.store.engine import send_commands
 from claudebench.testing import eventually, serve

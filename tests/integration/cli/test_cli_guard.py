@@ -211,7 +211,7 @@ def test_help_does_not_load_the_parser(tmp_path: Path) -> None:
     """`--help` imports neither the shell parser nor the rules."""
     code = (
         "import sys, claudebench.cli.main as main\n"
-        "loaded = {'claudebench.guard', 'rich.table', 'msgspec'} & set(sys.modules)\n"
+        "loaded = {'claudebench.agents.guard', 'rich.table', 'msgspec'} & set(sys.modules)\n"
         "sys.exit(str(loaded) if loaded else 0)"
     )
     result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)

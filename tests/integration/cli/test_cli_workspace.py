@@ -12,9 +12,9 @@ import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.cli.setup.init import InitOptions, _join_workspace
 from claudebench.errors import SettingsError
-from claudebench.machine.workspace import find_workspace
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.cli.test_cli import run
 from tests.integration.command_line import run_command
 
-from claudebench.machine.workspace import join_workspace
+from claudebench.base.machine.workspace import join_workspace
 from claudebench.testing import serve
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ from tests.support.pages import read_page
 from tests.support.sample_changes import add_landed, begin_task, record_outcome, report_change, sample_change
 
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.worker.job import FailTask, Job
+from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.testing import Server, eventually, serve
 from claudebench.work.review.run_end import RunEndReporter
-from claudebench.worker.job import FailTask, Job
-from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

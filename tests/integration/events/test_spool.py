@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.integration.agent_sessions import AgentSession
 
+from claudebench.base.identity import OPERATOR
+from claudebench.base.settings import load
 from claudebench.core.log.spool import SPOOL_SIZE, Spool
 from claudebench.core.log.stream import APPEND_ONCE, EventLog
 from claudebench.core.rpc.context import Caller
@@ -17,9 +19,7 @@ from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.errors import Unavailable
-from claudebench.identity import OPERATOR
 from claudebench.server.app import CATALOGUE, SCRIPTS, App
-from claudebench.settings import load
 from claudebench.testing import RawClient, Server, eventually, serve
 from claudebench.testing.server import wait_until_healthy
 

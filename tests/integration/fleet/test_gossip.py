@@ -11,7 +11,7 @@ from tests.support.observers import network
 
 from claudebench.core.cluster.ping import PingConnection
 from claudebench.core.cluster.servers import ServerInfo
-from claudebench.domains.fleet.gossip import SubjectView, list_members
+from claudebench.core.domains.fleet.gossip import SubjectView, list_members
 from claudebench.errors import InvalidParams
 from claudebench.testing import RawClient, Server, eventually, faults, serve
 

@@ -16,11 +16,11 @@ from tests.integration.fleet.test_several_servers import paused
 from tests.scripts.server_load import store_of
 from tests.support.git import git
 
+from claudebench.base.machine.workspace import find_workspace
 from claudebench.core.cluster.halts import HALTS, HaltEvent
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.errors import Conflict, NotFound, Unauthorized
-from claudebench.machine.workspace import find_workspace
 from claudebench.testing import Server, eventually, faults, serve
 
 if TYPE_CHECKING:

@@ -68,7 +68,7 @@ async def test_a_script_outlives_the_guards_process(server: Server, tmp_path: Pa
         await agent.shell("echo 'rm -rf ~' > a.sh")
         await agent.shell("sh a.sh")
         children = psutil.Process(server.pid).children()
-        (process,) = (child for child in children if "claudebench.guard.process" in child.cmdline())
+        (process,) = (child for child in children if "claudebench.agents.guard.process" in child.cmdline())
         process.kill()
         assert (await agent.shell("sh a.sh")).decision == "deny"  # the server may not have noticed yet
         assert "[a.sh, line 1: rm -rf ~]" in (await agent.shell("sh a.sh")).text

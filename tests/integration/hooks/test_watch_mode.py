@@ -9,9 +9,9 @@ from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 from tests.support.git import create_repository, git
 
+from claudebench.agents.guard.rules.rule_loader import RuleLoader
+from claudebench.agents.guard.rules.signature import RuleSigner
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
-from claudebench.guard.rules.rule_loader import RuleLoader
-from claudebench.guard.rules.signature import RuleSigner
 from claudebench.testing import eventually, serve
 
 if TYPE_CHECKING:

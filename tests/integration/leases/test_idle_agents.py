@@ -11,9 +11,9 @@ from tests.integration.leases.test_leases import join
 from tests.support.colleagues import VENDORS, Colleague, read_answer
 from tests.support.git import create_repository, git
 
-from claudebench.core.checkouts import FileLocation
-from claudebench.domains.leases.authors import keep_uncommitted
-from claudebench.domains.leases.store import AuthoredFile
+from claudebench.agents.domains.leases.authors import keep_uncommitted
+from claudebench.agents.domains.leases.store import AuthoredFile
+from claudebench.agents.repository.checkouts import FileLocation
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -190,7 +190,7 @@ def test_only_the_changes_of_a_lease_have_its_author(shop: Path) -> None:
 
 def test_a_server_whose_files_were_removed_still_asks(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Between an update and the restart, commits cannot be read, so a changed file counts as uncommitted."""
-    monkeypatch.setitem(sys.modules, "claudebench.machine.commits", None)
+    monkeypatch.setitem(sys.modules, "claudebench.base.machine.commits", None)
     lease = AuthoredFile(FileLocation("", "cart.py", f"host:{shop}"), "a", 60_000, 0)
 
     assert keep_uncommitted([(lease, {"tracked"})]) == [lease]

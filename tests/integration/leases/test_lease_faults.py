@@ -13,9 +13,9 @@ from tests.integration.agent_sessions import agent_process
 from tests.support.colleagues import VENDORS, Answer, Colleague
 from tests.support.git import create_repository
 
+from claudebench.agents.domains.leases.model import NOT_CHECKED
 from claudebench.bench.drill.event_log import DrillLog, LoggedEvent
 from claudebench.bench.drill.invariants import one_file_holder
-from claudebench.domains.leases.model import NOT_CHECKED
 from claudebench.testing import RawClient, eventually, faults
 from claudebench.testing.server import wait_until_healthy
 

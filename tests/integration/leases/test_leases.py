@@ -14,7 +14,7 @@ from tests.integration.command_line import run_command
 from tests.support.colleagues import Colleague
 from tests.support.git import create_repository, git
 
-from claudebench.domains.leases.model import NOT_CHECKED
+from claudebench.agents.domains.leases.model import NOT_CHECKED
 from claudebench.testing import eventually, faults
 
 if TYPE_CHECKING:

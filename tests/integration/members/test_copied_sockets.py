@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from claudebench.machine import sandboxes
+from claudebench.base.machine import sandboxes
 from claudebench.server.access import agent_barrier
 
 if TYPE_CHECKING:

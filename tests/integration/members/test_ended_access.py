@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tests.integration.command_line import run_command
 from tests.scripts.private_store import private_store
 
-from claudebench.backup.access import write_tokens
+from claudebench.server.backup.access import write_tokens
 from claudebench.testing import Server, serve
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from tests.integration.stream_clients import open_sse, open_websocket
 from websockets.exceptions import ConnectionClosed
 
 from claudebench import AsyncClient
+from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import Conflict, InvalidParams, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
-from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from tests.support.team import Team

@@ -11,18 +11,18 @@ from tests.integration.agent_sessions import AgentSession
 from tests.integration.command_line import run_command
 from tests.integration.repositories import git, scratch_repository
 
+from claudebench.client.worker.worker import Worker
 from claudebench.errors import Conflict, LimitReached, NotFound, Unauthorized
 from claudebench.testing.conditions import eventually
 from claudebench.work.model import LANDED
-from claudebench.worker.worker import Worker
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.support.team import Team
 
+    from claudebench.client.worker.job import Job
     from claudebench.testing.client import RawClient
-    from claudebench.worker.job import Job
 
 
 async def _claim(client: RawClient, *others: str) -> list[str]:

@@ -12,16 +12,16 @@ from unittest.mock import AsyncMock
 import pytest
 from tests.support.undo import wait_for_gaps
 
+from claudebench.agents.domains.sessions.attempts import SESSIONS_MAX, AttemptSessions
 from claudebench.agents.programs.light_http import SANDBOX_VARIABLE, post
 from claudebench.agents.programs.outage import Outage
 from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
-from claudebench.domains.sessions.attempts import SESSIONS_MAX, AttemptSessions
+from claudebench.agents.protocol.instructions import announce_instructions
+from claudebench.base.identity import Identity
 from claudebench.errors import Unauthorized
-from claudebench.identity import Identity
 from claudebench.server.app import COMMANDS
 from claudebench.server.router import GET_PATHS, STREAM_PATHS
-from claudebench.work import prompts
-from claudebench.work.instructions import announce_instructions
+from claudebench.work.runner import prompts
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -32,13 +32,13 @@ from tests.support.sample_changes import SERIES, add_landed, add_pull_request, s
 from tests.support.stores import engine_folder, python_path
 from tests.support.tables import for_each_row
 
-from claudebench.backup.record_copy import restore_rows
-from claudebench.backup.restore import restore
-from claudebench.backup.take import create_backup, open_connection
+from claudebench.base.settings import load
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import ClaudeBenchError, InvalidBackup, SettingsError
-from claudebench.settings import load
+from claudebench.server.backup.record_copy import restore_rows
+from claudebench.server.backup.restore import restore
+from claudebench.server.backup.take import create_backup, open_connection
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:
@@ -330,7 +330,7 @@ async def test_a_failed_store_restore_leaves_the_database_empty(
             await restore(tmp_path / "bad", settings, ignore_progress)
         assert (await count_keys(socket), file_names(tmp_path)) == (0, ["b", "bad"])
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("claudebench.backup.restore._exchange", fail_to_exchange)
+            patch.setattr("claudebench.server.backup.restore._exchange", fail_to_exchange)
             with pytest.raises(LookupError):
                 await restore(tmp_path / "b", settings, ignore_progress)
         assert (await count_keys(socket), await postgresql.fetch("SELECT subject FROM events", url=url)) == (0, [])
@@ -586,7 +586,7 @@ async def test_data_of_an_older_development_version_is_refused(server: Server, t
         code, _, errors = await cli("data", "backup", tmp_path / "old", "--data-dir", server.data_dir)
         assert (code, "earlier development version" in errors) == (1, True)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("claudebench.backup.take.read_schema_version", pretend_current_version)
+            patch.setattr("claudebench.server.backup.take.read_schema_version", pretend_current_version)
             await create_backup(load(data_dir=server.data_dir), tmp_path / "old", ignore_progress)
 
     with pytest.raises(InvalidBackup, match="earlier development version"):

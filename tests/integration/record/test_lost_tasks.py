@@ -13,10 +13,10 @@ from tests.integration.record.test_record_faults import lose_power, settled_log_
 from tests.integration.record_checks import check_record, is_caught_up, run_steps
 from tests.scripts.server_load import snapshot, store_of
 
+from claudebench.core.domains.tasks.lost_tasks import ACCEPT
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.script import LuaScript, LuaSource
-from claudebench.domains.tasks.lost_tasks import ACCEPT
 from claudebench.errors import Conflict, NotFound, Unauthorized
 from claudebench.testing import Server, eventually, serve
 from claudebench.testing.store import Store

@@ -15,13 +15,13 @@ from tests.integration.command_line import run_command
 
 from claudebench import AsyncClient, Client
 from claudebench.client import calls
+from claudebench.core.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate
+from claudebench.core.domains.tasks.model import QUEUE_MAX
 from claudebench.core.resilience.local import rate_limited
 from claudebench.core.resilience.policy import Breaker, Policy, RateLimit
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
-from claudebench.domains.resilience.limits import SCRIPTS, LimitOverrides, parse_rate
-from claudebench.domains.tasks.model import QUEUE_MAX
 from claudebench.errors import Conflict, InvalidParams, NotFound, RateLimited, TimedOut, Unauthorized, Unavailable
 from claudebench.testing import RawClient, Server, eventually, serve
 

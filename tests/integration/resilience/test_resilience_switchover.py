@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.base.timeouts import DEFAULT_TIMEOUTS
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.state import ComponentStore
 from claudebench.core.patterns.switchover import Switchover
@@ -29,7 +30,6 @@ from claudebench.core.store.pubsub import PubSub
 from claudebench.errors import RateLimited
 from claudebench.server.app import SCRIPTS
 from claudebench.testing import eventually
-from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

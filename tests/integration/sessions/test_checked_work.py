@@ -12,8 +12,8 @@ from tests.support.colleagues import Colleague
 from tests.support.git import create_repository, git
 from tests.support.tables import for_each_row
 
-from claudebench.agents.hook_events import read_event
-from claudebench.domains.sessions.check_lines import is_check
+from claudebench.agents.domains.sessions.check_lines import is_check
+from claudebench.agents.protocol.hook_events import read_event
 from claudebench.errors import Conflict
 from claudebench.testing import eventually, serve
 

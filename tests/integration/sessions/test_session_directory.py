@@ -12,16 +12,16 @@ from uuid import uuid4
 import pytest
 from tests.integration.agent_sessions import agent_process
 
-from claudebench.agents.adapter import SessionClues
-from claudebench.core.checkouts import CheckoutFinder
+from claudebench.agents.domains.sessions import liveness
+from claudebench.agents.domains.sessions.directory import SessionDirectory
+from claudebench.agents.domains.sessions.store import SCRIPTS, SessionStore
+from claudebench.agents.protocol.adapter import SessionClues
+from claudebench.agents.repository.checkouts import CheckoutFinder
+from claudebench.base.identity import Identity
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.sessions import liveness
-from claudebench.domains.sessions.directory import SessionDirectory
-from claudebench.domains.sessions.store import SCRIPTS, SessionStore
-from claudebench.identity import Identity
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ async def directory(socket: str) -> AsyncIterator[SessionDirectory]:
     await connection.open()
     found = SessionDirectory(SessionStore(connection, str), "default", CheckoutFinder("host"))
     running = asyncio.create_task(found.run())
-    with patch("claudebench.domains.sessions.directory.FIND_WITHIN_S", 15.0):  # the machine can be busy
+    with patch("claudebench.agents.domains.sessions.directory.FIND_WITHIN_S", 15.0):  # the machine can be busy
         yield found
     running.cancel()
     with suppress(asyncio.CancelledError):

@@ -10,7 +10,7 @@ from uuid import uuid4
 from tests.integration.agent_sessions import AgentSession, agent_process
 from tests.integration.sessions.test_session_directory import clues, directory
 
-from claudebench.agents.adapter import SessionClues
+from claudebench.agents.protocol.adapter import SessionClues
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

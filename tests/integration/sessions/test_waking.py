@@ -12,7 +12,7 @@ import pytest
 from tests.integration.agent_sessions import AgentSession
 from tests.support.git import create_repository
 
-from claudebench.agents.claude_code.settings import hooks
+from claudebench.agents.adapters.claude_code.settings import hooks
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.testing import eventually
 

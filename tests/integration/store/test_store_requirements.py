@@ -11,10 +11,10 @@ from tests.integration.command_line import run_command
 from tests.integration.stream_clients import open_sse
 from tests.support.tables import for_each_row
 
+from claudebench.base.settings import load
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.requirements import describe_loss, find_eviction
 from claudebench.core.store.schema_version import NO_WORKSPACE
-from claudebench.settings import load
 from claudebench.testing import eventually, serve
 from claudebench.testing.store import Store
 

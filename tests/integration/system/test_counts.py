@@ -218,7 +218,7 @@ async def test_counts_do_not_grow(
     monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)
     monkeypatch.setattr(logging.getLogger("claudebench.worker"), "disabled", True)
     # Otherwise the machine's speed decides whether undo reads a file again because it was just written.
-    monkeypatch.setattr("claudebench.undo.large.copying.TICK_NS", 0)
+    monkeypatch.setattr("claudebench.agents.undo.large.copying.TICK_NS", 0)
     counts = await count_operations(tmp_path) | await count_tool_calls(tmp_path)
     totals = {name: counts[name].total() for name in sorted(counts)}
     if (option := pytestconfig.getoption("counts")) == "write":

@@ -9,11 +9,11 @@ from collections import Counter
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from claudebench.base.settings import load
+from claudebench.base.shell.parser import parse
 from claudebench.server.app import App
 from claudebench.server.router import RequestRouter
 from claudebench.server.transports.http_server import HttpServer
-from claudebench.settings import load
-from claudebench.shell.parser import parse
 from claudebench.testing.client import RawClient
 
 if TYPE_CHECKING:

@@ -15,11 +15,11 @@ import pytest_asyncio
 from tests.integration import early_idle
 from tests.integration.testing.test_faults import connected
 
+from claudebench.core.domains.instances.instances import InstanceStore
 from claudebench.core.store.connection import parse_info
 from claudebench.core.store.idle import WRITE_COUNT
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.origin import Origin
-from claudebench.domains.instances.instances import InstanceStore
 from claudebench.testing import Server, Store, eventually, faults, serve
 
 if TYPE_CHECKING:

@@ -12,6 +12,8 @@ import pytest
 import pytest_asyncio
 from tests.support.tables import for_each_row
 
+from claudebench.base.identity import OPERATOR
+from claudebench.base.settings import load
 from claudebench.client.calls import Attempts
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import Metadata
@@ -19,9 +21,7 @@ from claudebench.core.store.connection import Connection
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.errors import ClaudeBenchError, Conflict, LimitReached, Unavailable
-from claudebench.identity import OPERATOR
 from claudebench.server.app import COMMAND_DOCS, COMMANDS, App
-from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.integration.command_line import run_command
 
-from claudebench.backup import before_update
+from claudebench.base.machine import build
 from claudebench.cli.setup.logs import _follow
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.machine import build
+from claudebench.server.backup import before_update
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine

@@ -10,9 +10,9 @@ import pytest
 
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, Unauthorized
-from claudebench.work.issues.closing import find_closing_line
-from claudebench.work.issues.model import PAGE_MAX
-from claudebench.work.issues.records import find_issue, list_open_issues
+from claudebench.work.forge.issues.closing import find_closing_line
+from claudebench.work.forge.issues.model import PAGE_MAX
+from claudebench.work.forge.issues.records import find_issue, list_open_issues
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

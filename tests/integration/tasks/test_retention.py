@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.scripts.server_load import snapshot, store_of
 
+from claudebench.base.settings import load
 from claudebench.bench.seed import (
     StorePipeline,
     fill_store,
     task_create_commands,
     task_status_command,
 )
-from claudebench.domains.tasks.store import RETIRE
+from claudebench.core.domains.tasks.store import RETIRE
 from claudebench.errors import NotFound, SettingsError
-from claudebench.settings import load
 from claudebench.testing import RawClient, Server, eventually, serve
 from claudebench.testing.server import wait_until_healthy
 

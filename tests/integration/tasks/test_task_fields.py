@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import fields
 
-from claudebench.domains.tasks.events import TaskCreated
-from claudebench.domains.tasks.model import FILTERS, Task, TaskCreateRequest, TaskListRequest, TaskUpdates
+from claudebench.core.domains.tasks.events import TaskCreated
+from claudebench.core.domains.tasks.model import FILTERS, Task, TaskCreateRequest, TaskListRequest, TaskUpdates
 from claudebench.errors import ClaudeBenchError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.support.tables import for_each_row
 
-from claudebench.domains.tasks.markdown_list import read_list
+from claudebench.core.domains.tasks.markdown_list import read_list
 from claudebench.errors import InvalidParams
 
 if TYPE_CHECKING:

@@ -13,12 +13,12 @@ from tests.scripts.server_load import store_of
 from tests.support.pages import read_page
 
 from claudebench.core.cluster.servers import Replies
+from claudebench.core.domains.traces.model import TraceSpan
+from claudebench.core.domains.traces.traces import PartSpans, TraceReader, encode_query
 from claudebench.core.log.event import Catalogue
 from claudebench.core.log.stream import EventLog
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.traces.model import TraceSpan
-from claudebench.domains.traces.traces import PartSpans, TraceReader, encode_query
 from claudebench.errors import NotFound, Unauthorized
 from claudebench.testing import eventually
 

@@ -19,11 +19,11 @@ import pytest
 import uvicorn
 from tests.support.tables import for_each_row
 
+from claudebench.base.settings import load
 from claudebench.errors import ClaudeBenchError
 from claudebench.server.transports.connections import HttpConnections
 from claudebench.server.transports.http import BodyReader, HttpRequest, HttpResponse, problem_response
 from claudebench.server.transports.http_server import HttpServer
-from claudebench.settings import load
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

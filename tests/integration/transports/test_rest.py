@@ -14,6 +14,7 @@ import pytest
 import pytest_asyncio
 from tests.support.tables import for_each_row
 
+from claudebench.base.settings import load
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.rpc.command import CommandSpec, handler
 from claudebench.core.rpc.registry import HandlerRegistry
@@ -24,7 +25,6 @@ from claudebench.server.router import RequestRouter
 from claudebench.server.transports import rest
 from claudebench.server.transports.http import error_slug
 from claudebench.server.transports.http_server import HttpServer
-from claudebench.settings import load
 from claudebench.testing import RawClient
 
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from tests.support.git import git
 from tests.support.undo import Developer, describe_steps, list_calls, run_shell, undo
 from tests.support.undo_requests import LIMITS
 
+from claudebench.agents.domains.undo.undo import UndoEvents
+from claudebench.agents.undo.model import CallStart
+from claudebench.agents.undo.snapshots import LATENCY_S, Snapshots
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
-from claudebench.domains.undo.undo import UndoEvents
 from claudebench.errors import Conflict, Unavailable
 from claudebench.testing import eventually
-from claudebench.undo.model import CallStart
-from claudebench.undo.snapshots import LATENCY_S, Snapshots
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,8 +12,8 @@ from tests.support.timeouts import PATIENT_SNAPSHOTS
 from tests.support.undo import Developer, create_shop, list_calls, run_shell, undo, wait_for_gaps, write_files
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.agents.undo import background_losses
 from claudebench.testing import eventually, serve
-from claudebench.undo import background_losses
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -13,7 +13,7 @@ from tests.support.git import git
 from tests.support.undo import GIT_USER, LINES, Developer, describe_steps, list_calls, read_tree, undo, write_files
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo.requests import OUTSIDE_ROWS_MAX
+from claudebench.agents.undo.requests import OUTSIDE_ROWS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,8 +14,8 @@ from tests.support.git import git
 from tests.support.terminal import open_terminal
 from tests.support.undo import LINES, Developer, list_calls, read_tree, write_files
 
-from claudebench.machine.workspace import find_workspace
-from claudebench.undo.model import DAMAGED
+from claudebench.agents.undo.model import DAMAGED
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -18,13 +18,13 @@ from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, create_shop, read_tree, write_files
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.agents.undo.model import CallStart, UndoSelection
 from claudebench.errors import Conflict, NotFound
-from claudebench.undo.model import CallStart, UndoSelection
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.undo.model import UndoPlan
+    from claudebench.agents.undo.model import UndoPlan
 
 NOBODY = 65534
 WORKTREE = "git worktree add -q .claude/worktrees/x && echo work > .claude/worktrees/x/new"

@@ -21,8 +21,8 @@ from tests.support.git import git
 from tests.support.undo import GIT_USER, Developer, create_shop, list_calls, read_tree, run_shell, undo
 from tests.support.undo_requests import LocalSnapshots
 
+from claudebench.agents.undo import contents, scanner
 from claudebench.testing import eventually
-from claudebench.undo import contents, scanner
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,21 +14,21 @@ from tests.support.git import create_repository
 from tests.support.undo import Developer, read_tree, run_shell, undo
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo import contents, scanner
-from claudebench.undo.large import copier
-from claudebench.undo.model import CallStart, UndoLimits, UndoSelection
+from claudebench.agents.undo import contents, scanner
+from claudebench.agents.undo.large import copier
+from claudebench.agents.undo.model import CallStart, UndoLimits, UndoSelection
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
+    from claudebench.agents.undo.model import CallSnapshot
     from claudebench.testing import RawClient
-    from claudebench.undo.model import CallSnapshot
 
 MB = 2**20
 KILLED_WHILE_COPYING = """
 import math, os, pathlib, sys
-from claudebench.undo import journal, model, requests
+from claudebench.agents.undo import journal, model, requests
 folder, shop = sys.argv[1:]
 limits = model.UndoLimits(7, 2**30)
 opened = journal.Journal(folder, limits)
@@ -45,7 +45,7 @@ def snapshots(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Local
     """Snapshots of at most 16 MB, in which a file over 100 kB is large. They copy even where they could clone."""
     monkeypatch.setattr(contents, "COPIED_BYTES_MAX", 100_000)
     monkeypatch.setattr(scanner, "COPIED_BYTES_MAX", 100_000)
-    monkeypatch.setattr("claudebench.undo.large.copying._clone", lambda *_: False)
+    monkeypatch.setattr("claudebench.agents.undo.large.copying._clone", lambda *_: False)
     with closing(LocalSnapshots(tmp_path / "data", limits=UndoLimits(days=7, bytes=16 * MB))) as opened:
         yield opened
 

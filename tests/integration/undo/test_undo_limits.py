@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
 def find_process(server: Server) -> psutil.Process:
     """Return the process of the snapshots."""
-    return next(each for each in psutil.Process(server.pid).children() if "claudebench.undo.process" in each.cmdline())
+    return next(
+        each for each in psutil.Process(server.pid).children() if "claudebench.agents.undo.process" in each.cmdline()
+    )
 
 
 def has_ended(process: psutil.Process) -> bool:

@@ -132,7 +132,7 @@ async def test_a_page_does_not_depend_on_the_snapshots(tmp_path: Path, shop: Pat
 
         def find_processes() -> list[psutil.Process]:
             children = (each for each in psutil.Process(server.pid).children() if each.status() != "zombie")
-            return [each for each in children if "claudebench.undo.process" in each.cmdline()]
+            return [each for each in children if "claudebench.agents.undo.process" in each.cmdline()]
 
         async def shows_files() -> bool:
             return "3 deleted: docs/a.md" in await read_page(operator, path)

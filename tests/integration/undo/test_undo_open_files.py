@@ -13,8 +13,8 @@ import psutil
 import pytest
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo import open_files, restore
-from claudebench.undo.model import UndoSelection
+from claudebench.agents.undo import open_files, restore
+from claudebench.agents.undo.model import UndoSelection
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

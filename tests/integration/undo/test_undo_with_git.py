@@ -15,7 +15,7 @@ from tests.support.tables import for_each_row
 from tests.support.undo import GIT_USER, LINES, Developer, undo, write_files
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo.model import UndoLimits
+from claudebench.agents.undo.model import UndoLimits
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient

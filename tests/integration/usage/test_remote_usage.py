@@ -17,7 +17,7 @@ from tests.support.team import open_team
 
 from claudebench.agents.programs import hook_command, remote_usage
 from claudebench.agents.programs.light_http import EVENT_BYTES_MAX
-from claudebench.machine.member_token import parse_token
+from claudebench.base.machine.member_token import parse_token
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

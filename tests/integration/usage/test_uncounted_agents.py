@@ -18,10 +18,10 @@ from tests.support.pages import read_page
 from tests.support.team import open_team
 from tests.support.timeouts import PATIENT_BUDGETS
 
-from claudebench.agents.transcripts import MISSING
-from claudebench.amounts import UNCOUNTED_PROGRAM
-from claudebench.domains.usage.overdue import CALLS_AFTER_COUNT_MAX, CALLS_MAX, SUBAGENT_CALLS_MAX
-from claudebench.domains.usage.uncounted import NO_COUNTS, NO_HOOKS, NOT_REPORTED, REMOTE, SUBAGENTS
+from claudebench.agents.domains.usage.overdue import CALLS_AFTER_COUNT_MAX, CALLS_MAX, SUBAGENT_CALLS_MAX
+from claudebench.agents.domains.usage.uncounted import NO_COUNTS, NO_HOOKS, NOT_REPORTED, REMOTE, SUBAGENTS
+from claudebench.agents.protocol.transcripts import MISSING
+from claudebench.base.amounts import UNCOUNTED_PROGRAM
 from claudebench.testing import Server, eventually, serve
 
 if TYPE_CHECKING:

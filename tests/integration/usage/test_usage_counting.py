@@ -12,10 +12,10 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 
-from claudebench.agents.adapter import HookCall
+from claudebench.agents.domains.usage.counter import UsageCounter
+from claudebench.agents.protocol.adapter import HookCall
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.envelope import Metadata
-from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import Unavailable
 from claudebench.testing import Server, eventually, serve
 

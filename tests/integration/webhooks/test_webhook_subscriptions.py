@@ -10,25 +10,25 @@ import msgspec
 import pytest
 
 from claudebench.core.delivery.subscription import Delivery
+from claudebench.core.domains.webhooks import delivery
+from claudebench.core.domains.webhooks.allowed_hosts import AllowedHosts
+from claudebench.core.domains.webhooks.delivery import WebhookSubscriptions
+from claudebench.core.domains.webhooks.model import WebhookSpec
+from claudebench.core.domains.webhooks.response import WebhookResponse
+from claudebench.core.domains.webhooks.sender import WebhookSender
+from claudebench.core.domains.webhooks.webhooks import LIST, WebhookStore
 from claudebench.core.log.event import Event
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.origin import Origin
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.webhooks import delivery
-from claudebench.domains.webhooks.allowed_hosts import AllowedHosts
-from claudebench.domains.webhooks.delivery import WebhookSubscriptions
-from claudebench.domains.webhooks.model import WebhookSpec
-from claudebench.domains.webhooks.response import WebhookResponse
-from claudebench.domains.webhooks.sender import WebhookSender
-from claudebench.domains.webhooks.webhooks import LIST, WebhookStore
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from claudebench.domains.webhooks.model import StoredWebhook
-    from claudebench.domains.webhooks.sender import WebhookMessage
+    from claudebench.core.domains.webhooks.model import StoredWebhook
+    from claudebench.core.domains.webhooks.sender import WebhookMessage
 
 _numbers = itertools.count(1)
 

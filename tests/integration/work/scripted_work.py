@@ -1,6 +1,7 @@
 """`claudebench work` with a script that gets a prompt and has conversations, as a coding agent does.
 
-`PYTEST_CONSTANTS` is a JSON object that replaces constants, such as `{"claudebench.work.prompts.SLOW_CHECK_S": 0}`.
+`PYTEST_CONSTANTS` is a JSON object that replaces constants, such as
+`{"claudebench.work.runner.prompts.SLOW_CHECK_S": 0}`.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from unittest.mock import patch
 from claudebench.work.programs.program import Program
 
 if TYPE_CHECKING:
+    from claudebench.client.worker.job import OutputText
     from claudebench.work.programs.program import Assignment, Ending, Launch
-    from claudebench.worker.job import OutputText
 
 
 class ConversingProgram(Program):

@@ -13,10 +13,10 @@ from tests.integration.repositories import commit_files, git, scratch_repository
 
 from claudebench.work.change import ChangeRecord
 from claudebench.work.commit_message import write_message
+from claudebench.work.merge_queue.screening import blobs
+from claudebench.work.merge_queue.screening.screener import FILE_BYTES_MAX, ChangeScreener
 from claudebench.work.model import LANDED, SHORT_BYTES_MAX
 from claudebench.work.review.items import read_item
-from claudebench.work.screening import blobs
-from claudebench.work.screening.screener import FILE_BYTES_MAX, ChangeScreener
 from claudebench.work.worktrees.checkout import open_checkout
 
 if TYPE_CHECKING:

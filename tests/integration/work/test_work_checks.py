@@ -43,7 +43,7 @@ async def test_a_slow_check_is_not_repeated_at_the_next_start(backlog: Backlog) 
 
 async def test_with_a_slow_check_the_agent_runs_only_affected_tests(backlog: Backlog) -> None:
     """The check at the worker's start is measured, so this holds for the first prompt."""
-    backlog.constants["claudebench.work.prompts.SLOW_CHECK_S"] = 0.1
+    backlog.constants["claudebench.work.runner.prompts.SLOW_CHECK_S"] = 0.1
     await backlog.add("touch new")
 
     await backlog.work(check="sleep 0.2")
@@ -109,7 +109,7 @@ async def test_a_stopping_worker_lands_the_change_in_its_check(backlog: Backlog)
 
 async def test_a_check_that_outlasts_the_stop_is_ended(backlog: Backlog) -> None:
     """That is no failure of the change, which the next worker lands without an agent, as the same revision."""
-    backlog.constants["claudebench.work.run.STOP_WITHIN_S"] = 0
+    backlog.constants["claudebench.work.runner.worker.STOP_WITHIN_S"] = 0
     await backlog.add("touch slow")
 
     async with backlog.working(check=HELD_CHECK) as worker:

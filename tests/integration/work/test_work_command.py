@@ -13,17 +13,17 @@ from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import CHECK
 
+from claudebench.base.machine.project import Project
 from claudebench.cli.commands.worker import work
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project
 from claudebench.testing import eventually
 from claudebench.testing.server import isolated_environment
 from claudebench.work.model import LANDED
 from claudebench.work.programs.program import Program
-from claudebench.work.run import WorkerPlan, run_worker
-from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
+from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
+from claudebench.work.runner.worker import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

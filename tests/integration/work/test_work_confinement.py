@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from tests.integration.repositories import git
 
-from claudebench.guard.model import CONFINED
+from claudebench.agents.guard.model import CONFINED
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog

@@ -13,15 +13,15 @@ from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
 from tests.support.sandbox import needs_sandbox
 
+from claudebench.base.identity import SANDBOX_ROLE
+from claudebench.base.machine.project import Project
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
-from claudebench.identity import SANDBOX_ROLE
-from claudebench.machine.project import Project
 from claudebench.testing import eventually
-from claudebench.work import revisions
 from claudebench.work.merge_queue.queue import MergeQueue
 from claudebench.work.model import LANDED, RoundState
 from claudebench.work.programs.program import Program
+from claudebench.work.runner import revisions
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

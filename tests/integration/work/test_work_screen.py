@@ -38,8 +38,8 @@ ENDLESS_CHECK = "[ ! -e slow ] || sleep 600"
 CROWD = """
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.work.model import TaskStage
-from claudebench.work.workspace_status import GuardQuestion
-from claudebench.worker.job import Job
+from claudebench.work.runner.workspace_status import GuardQuestion
+from claudebench.client.worker.job import Job
 
 display = WorkerDisplay(json=False)
 stages = [TaskStage.WORKING] * 32 + [TaskStage.QUEUED] * 30 + [TaskStage.WAITING_FOR_REPAIR, TaskStage.CHECKING]

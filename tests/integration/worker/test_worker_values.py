@@ -26,9 +26,9 @@ from tests.integration.worker.test_worker import running
 from tests.support.tables import for_each_row
 
 from claudebench import FailTask, Job, ReleaseTask, TaskFailed, Worker
-from claudebench.machine.workspace import find_workspace
+from claudebench.base.machine.workspace import find_workspace
+from claudebench.client.worker import task_function
 from claudebench.testing import eventually
-from claudebench.worker import task_function
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -14,8 +14,8 @@ from tests.integration.worker.test_worker import running
 from tests.integration.worker.test_worker_processes import started
 
 from claudebench import FailTask, Job, TaskFailed, Worker
+from claudebench.client.worker import task_function, task_loop
 from claudebench.testing import eventually
-from claudebench.worker import task_function, task_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -209,7 +209,7 @@ async def test_a_long_wait_is_logged(
 ) -> None:
     """A function that waits for its own result does not hang in silence."""
     monkeypatch.setattr(task_loop, "LOG_WAIT_AFTER_S", 0)
-    caplog.set_level("INFO", "claudebench.worker")
+    caplog.set_level("INFO", "claudebench.client.worker")
 
     @worker.task()
     async def circle(job: Job) -> None:

@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from claudebench import Job, Worker
-from claudebench.worker import task_loop, watchdog
-from claudebench.worker import worker as worker_module
+from claudebench.client.worker import task_loop, watchdog
+from claudebench.client.worker import worker as worker_module
 
 task_loop.HEARTBEAT_S = 0.1
 task_loop.DEAD_AFTER_MS = int(os.environ.get("DEAD_AFTER_MS", task_loop.DEAD_AFTER_MS))

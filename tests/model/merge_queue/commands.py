@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from tests.model.merge_queue.simulation import current_process
 from tests.model.merge_queue.toy_project import act_as_agent, passes_check
 
+from claudebench.client.worker.job import AskUser, Job
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ExecutorLease
 from claudebench.work.merge_queue.queue import MergeQueue
@@ -24,7 +25,6 @@ from claudebench.work.review.repository import read_reviewed_series
 from claudebench.work.runner.runner import MergeQueueRunner
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
-from claudebench.worker.job import AskUser, Job
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from tests.model.merge_queue.invariants import GitAuditor
     from tests.model.merge_queue.toy_project import ToyWork
 
+    from claudebench.base.machine.project import Project
     from claudebench.client.async_client import AsyncClient
     from claudebench.client.client import Client
-    from claudebench.machine.project import Project
     from claudebench.work.programs.program import Assignment
     from claudebench.work.review.repository import ReviewedSeries
     from claudebench.work.worktrees.checkout import Checkout

@@ -18,9 +18,10 @@ from typing import IO, TYPE_CHECKING, Any
 
 import msgspec
 
+from claudebench.base.machine.files import erase
 from claudebench.errors import Stale
-from claudebench.work import eraser, leased_lock
-from claudebench.work.files import erase
+from claudebench.work import leased_lock
+from claudebench.work.programs import eraser
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.agents.adapter import HookSender
+from claudebench.agents.protocol.adapter import HookSender
 from claudebench.server.transports.hooks import ADAPTERS
 
 Json = dict[str, Any]

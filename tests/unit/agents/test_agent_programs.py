@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.supported import AGENTS
-from claudebench.agents.unattended import find_programs, require_guard, wrap_command
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.errors import SettingsError
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.work.presets.unattended import find_programs, require_guard, wrap_command
 from claudebench.work.programs.program import Assignment, Ending, Program, Unguarded
 
 RESET = 2_000_000_000
@@ -64,7 +64,7 @@ def run(program: Program, *lines: Any, code: int = 0) -> Ending:
 
 def test_the_installed_agents_are_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a name, each installed agent is used. A named one must be installed, and so must at least one."""
-    monkeypatch.setattr("claudebench.agents.supported.PROGRAM_FOLDERS", ())
+    monkeypatch.setattr("claudebench.agents.doctor.supported.PROGRAM_FOLDERS", ())
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     (tmp_path / "bin/gemini").unlink()
     (tmp_path / "bin/opencode").rename(tmp_path / "bin/opencode2")
@@ -203,7 +203,7 @@ RETRY = {"type": "system", "subtype": "api_retry", "error": "rate_limit"}
         ("claude", [RETRY | {"retry_delay_ms": 500}], 0, None),
         ("claude", [{"type": "assistant", "error": "billing_error", "message": {"content": []}}], 1, 0),
         ("gemini", [{"type": "result", "status": "error"}], 1, None),
-        ("opencode", [{"type": "claudebench.retry", "waitMs": 2000}], 0, None),
+        ("opencode", [{"type": "claudebench.base.retry", "waitMs": 2000}], 0, None),
         ("opencode", [{"type": "error", "error": {"name": "APIError", "data": {"statusCode": 429}}}], 1, 0),
         ("opencode", [{"type": "error", "error": {"status": 429, "message": "no"}}], 1, 0),
         ("opencode", [{"type": "error", "error": {"status": 401, "message": "no"}}], 1, None),

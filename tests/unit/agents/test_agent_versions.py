@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.agents.checks import check_installed
-from claudebench.agents.unattended import list_version_problems, wrap_command
-from claudebench.agents.versions import find_version_problem
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.agents.doctor.checks import check_installed
+from claudebench.agents.doctor.versions import find_version_problem
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.work.presets.unattended import list_version_problems, wrap_command
 
 if TYPE_CHECKING:
     from pathlib import Path

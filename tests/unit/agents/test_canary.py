@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.checks import check_installed
+from claudebench.agents.doctor.checks import check_installed
+from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.supported import AGENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.agents.supported import Agent
+    from claudebench.agents.doctor.supported import Agent
 
 
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))
@@ -33,7 +33,7 @@ def test_a_session_that_shows_nothing_is_not_ok(
     program.write_text(text)
     program.chmod(0o700)
     monkeypatch.setattr(type(agent), "find_program", lambda each: str(program) if each == agent else None)
-    monkeypatch.setattr("claudebench.agents.checks.is_trusted", lambda *_: True)
+    monkeypatch.setattr("claudebench.agents.doctor.checks.is_trusted", lambda *_: True)
     monkeypatch.chdir(tmp_path)
     for name in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(name, raising=False)

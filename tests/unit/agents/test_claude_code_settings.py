@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents.claude_code.settings import add_guard
-from claudebench.agents.claude_code.settings_check import find_problem
+from claudebench.agents.adapters.claude_code.settings import add_guard
+from claudebench.agents.adapters.claude_code.settings_check import find_problem
 from claudebench.agents.setup.json_settings import remove_all
 from claudebench.agents.setup.server_link import ServerLink
 

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench import known_agents
-from claudebench.agents.adapter import Adapter
+from claudebench.agents.doctor.supported import AGENTS
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.protocol.adapter import Adapter
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.supported import AGENTS
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.base import known_agents
+from claudebench.base.known_agents import KNOWN_AGENTS
 
 ROOT = Path(__file__).parents[3]
 HOME = Path("/home/dev")
@@ -80,7 +80,7 @@ def test_the_adapter_is_complete(name: str) -> None:
 @for_each_agent
 def test_the_agent_has_a_preset(name: str) -> None:
     """`claudebench work` can run each agent that `claudebench init` supports."""
-    module = f"{KNOWN_AGENTS[name].package}.unattended"
+    module = f"{KNOWN_AGENTS[name].preset_package}.unattended"
 
     assert find_spec(module), "add unattended.py with a subclass of Preset"
     assert type(import_module(module).PRESET).__module__ == module, "set PRESET in unattended.py"

@@ -13,11 +13,11 @@ from unittest.mock import patch
 import pytest
 from tests.integration.repositories import write_files
 
-from claudebench.agents.claude_code.settings import add_guard
-from claudebench.agents.opencode.credentials import DATABASE, copy_credentials
-from claudebench.agents.sandbox.access import provide_access
+from claudebench.agents.adapters.claude_code.settings import add_guard
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.work.presets.opencode.credentials import DATABASE, copy_credentials
+from claudebench.work.presets.sandbox.access import provide_access
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -42,7 +42,7 @@ FILES = {
 def read_inside(agent: str, home: Path, **variables: str) -> dict[str, str]:
     """Return an agent's variables, and the text of each mounted file by its path in the sandbox."""
     with patch.dict(os.environ, {"HOME": str(home), **variables}, clear=True):
-        needs = import_module(f"{KNOWN_AGENTS[agent].package}.sandbox").find_needs(home, [agent])
+        needs = import_module(f"{KNOWN_AGENTS[agent].preset_package}.sandbox").find_needs(home, [agent])
         with provide_access(needs, home / "scratch", home / "conversations") as access:
             texts = dict(access.variables)
             for source, target, _ in access.mounts:

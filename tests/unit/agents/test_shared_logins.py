@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.sandbox.logins import BACKUP_SUFFIX, SharedLogin
-from claudebench.agents.sandbox.needs import LoginFile
 from claudebench.testing import eventually
+from claudebench.work.presets.sandbox.logins import BACKUP_SUFFIX, SharedLogin
+from claudebench.work.presets.sandbox.needs import LoginFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents.transcripts import LISTED_MAX, MISSING, Transcript, find_reader
+from claudebench.agents.protocol.transcripts import LISTED_MAX, MISSING, Transcript, find_reader
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -159,7 +159,7 @@ def test_only_a_local_transcript_is_checked_without_a_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_local: bool
 ) -> None:
     """A transcript on a network drive never counts as unchanged, because that check would block the event loop."""
-    monkeypatch.setattr("claudebench.agents.transcripts.is_on_local_disk", lambda _: is_local)
+    monkeypatch.setattr("claudebench.agents.protocol.transcripts.is_on_local_disk", lambda _: is_local)
     reader = find_reader("codex")
     assert reader
     transcript = Transcript(write(tmp_path / "session.jsonl", {}), reader)

@@ -98,7 +98,7 @@ def test_a_sample_belongs_to_the_innermost_function_of_claudebench() -> None:
         exec(compile("def call(function, *rest):\n    return function(*rest)", file, "exec"), names)
         return names["call"]
 
-    code = compile_call("/tmp/1/src/claudebench/guard/engine.py")
+    code = compile_call("/tmp/1/src/claudebench/agents/guard/engine.py")
     library = compile_call("/home/ada/claudebench/.venv/lib/python3.11/site-packages/msgspec/json.py")
 
     assert code(library, lambda: find_function(sys._getframe().f_back)) == ("claudebench/guard/engine.py", "call")

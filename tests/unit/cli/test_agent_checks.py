@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.checks import check_installed, check_sandbox, find_disabling_file
+from claudebench.agents.doctor.checks import check_installed, check_sandbox, find_disabling_file
+from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.programs import mcp_stdio
 from claudebench.agents.setup.server_link import ServerLink
-from claudebench.agents.supported import AGENTS
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.base.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.agents.supported import Agent
+    from claudebench.agents.doctor.supported import Agent
 
 
 @pytest.mark.parametrize("agent", AGENTS.values(), ids=list(AGENTS))

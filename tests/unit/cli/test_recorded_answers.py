@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
+from claudebench.agents.guard.learned_rules import CoveredCommands, Proposal
 from claudebench.cli.guard.replay import learn, to_toml
 from claudebench.errors import Unavailable
-from claudebench.guard.learned_rules import CoveredCommands, Proposal
 
 if TYPE_CHECKING:
     from pathlib import Path

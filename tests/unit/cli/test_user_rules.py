@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.agents.guard.rules.rule_loader import RuleLoader
 from claudebench.cli.guard.settings import change_user_rules, with_packs, with_value
 from claudebench.errors import SettingsError
-from claudebench.guard.rules.rule_loader import RuleLoader
 
 if TYPE_CHECKING:
     from pathlib import Path

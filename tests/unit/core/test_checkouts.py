@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tests.support.git import create_repository, git
 
-from claudebench.core.checkouts import CheckoutFinder
+from claudebench.agents.repository.checkouts import CheckoutFinder
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-import claudebench.domains
+import claudebench
 from claudebench.core.domain import Domain
 from claudebench.core.log.event import EventType
 from claudebench.core.patterns.label import Consistency, Pattern
@@ -70,8 +70,8 @@ def test_a_pattern_without_need_or_reason_is_refused(pattern: dict[str, Any]) ->
 
 def test_the_server_knows_every_domain() -> None:
     """Each package of domains/ is listed in server/app.py under its own name."""
-    (folder,) = claudebench.domains.__path__
-    packages = {path.parent.name for path in Path(folder).glob("*/__init__.py")}
+    (folder,) = claudebench.__path__
+    packages = {path.parent.name for path in Path(folder).glob("*/domains/*/__init__.py")}
     assert [domain.name for domain in DOMAINS if domain.name not in packages] == []
     assert packages == {domain.name for domain in DOMAINS}
 
@@ -81,7 +81,8 @@ def test_the_server_knows_everything_that_a_domain_declares() -> None:
     known = {*(each.function for each in COMMANDS), *SCRIPTS, *EVENTS}
     missing = [
         f"{found.name}.{name}"
-        for found in walk_packages(claudebench.domains.__path__, "claudebench.domains.")
+        for found in walk_packages(claudebench.__path__, "claudebench.")
+        if ".domains." in found.name
         for name, value in vars(import_module(found.name)).items()
         for each in (value if isinstance(value, tuple) else (value,))
         if isinstance(each, CommandSpec | LuaScript | EventType) and getattr(each, "function", each) not in known

@@ -9,11 +9,11 @@ import msgspec
 from msgspec.structs import replace
 from tests.support.tables import for_each_row
 
+from claudebench.agents.domains.hooks.recent_scripts import MACHINES_MAX, SCRIPTS_MAX, RecentScripts
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import CONFINED, Decision, TaskWorktree, ToolCall, WrittenScript
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 from claudebench.core.rpc.context import Caller
-from claudebench.domains.hooks.recent_scripts import MACHINES_MAX, SCRIPTS_MAX, RecentScripts
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import CONFINED, Decision, TaskWorktree, ToolCall, WrittenScript
-from claudebench.guard.rules.rule_layers import builtin_rules
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -220,10 +220,10 @@ def test_a_run_that_is_submitted_with_an_edit_gets_the_new_text(
     """An edit counts before it reaches the disk, but not after it has evidently failed."""
     agent = ScriptAuthor(tmp_path)
     agent.write("a.sh", "rm -rf build\n")
-    monkeypatch.setattr("claudebench.domains.hooks.recent_scripts.monotonic", lambda: 0)
+    monkeypatch.setattr("claudebench.agents.domains.hooks.recent_scripts.monotonic", lambda: 0)
     agent.call("Edit", {"file_path": "a.sh", "old_string": "build", "new_string": "~"})
     assert agent.judge("sh a.sh").decision == "deny"
-    monkeypatch.setattr("claudebench.domains.hooks.recent_scripts.monotonic", lambda: 60)
+    monkeypatch.setattr("claudebench.agents.domains.hooks.recent_scripts.monotonic", lambda: 60)
     assert agent.judge("sh a.sh").allow
 
 

@@ -11,19 +11,19 @@ import msgspec
 import pytest
 from tests.support.tables import for_each_row
 
-import claudebench.guard
-from claudebench.guard.conditions.command_conditions import conditions_of, matches_command
-from claudebench.guard.conditions.script_context import ScriptContext
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_file import parse_rule_file, read_shipped_rules
-from claudebench.guard.rules.rule_layers import builtin_rules, pack_file, pack_names, shipped_examples
-from claudebench.guard.secrets import redaction
-from claudebench.shell import parse
+import claudebench.agents.guard
+from claudebench.agents.guard.conditions.command_conditions import conditions_of, matches_command
+from claudebench.agents.guard.conditions.script_context import ScriptContext
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_file import parse_rule_file, read_shipped_rules
+from claudebench.agents.guard.rules.rule_layers import builtin_rules, pack_file, pack_names, shipped_examples
+from claudebench.base.secrets import redaction
+from claudebench.base.shell import parse
 
 if TYPE_CHECKING:
-    from claudebench.guard.conditions.rule_tables import CommandMatch
+    from claudebench.agents.guard.conditions.rule_tables import CommandMatch
 
 RULES = builtin_rules()
 GITHUB = "ghp_" + 36 * "a"
@@ -393,7 +393,7 @@ def test_the_strictest_rule_decides(line: str, decision: str) -> None:
 
 def test_shipped_rules_pass_the_checks_for_rules_of_users() -> None:
     """They are read without these checks, which would take most of the start of a process."""
-    for file in Path(claudebench.guard.__file__).parent.glob("rulesets/*/*.toml"):
+    for file in Path(claudebench.agents.guard.__file__).parent.glob("rulesets/*/*.toml"):
         text = file.read_text(encoding="utf-8")
         assert parse_rule_file(text, file.name).rules == read_shipped_rules(text)
 

@@ -11,11 +11,11 @@ import click
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.facts.argv import value_options
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 from claudebench.cli.main import app
-from claudebench.guard.engine import Guard
-from claudebench.guard.facts.argv import value_options
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:

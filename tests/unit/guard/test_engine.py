@@ -10,16 +10,16 @@ import msgspec
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.guard import engine
-from claudebench.guard.engine import Guard
-from claudebench.guard.facts.tools import kind_of
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard import engine
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.facts.tools import kind_of
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
-    from claudebench.guard.rules.rule_set import Hit
+    from claudebench.agents.guard.rules.rule_set import Hit
 
 CORPUS: dict[str, list[dict[str, str]]] = tomllib.loads((Path(__file__).parent / "corpus.toml").read_text())
 

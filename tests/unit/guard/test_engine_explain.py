@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from claudebench.agents.guard import corpus, engine
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 from claudebench.errors import SettingsError
-from claudebench.guard import corpus, engine
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
 
 CORPUS = tomllib.loads((Path(__file__).parent / "corpus.toml").read_text())
 LINES = [case["line"] for cases in CORPUS.values() for case in cases]

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.guard.learned_rules import AnsweredLine, Proposal, propose_rules
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.learned_rules import AnsweredLine, Proposal, propose_rules
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 

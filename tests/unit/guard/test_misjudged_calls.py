@@ -8,9 +8,9 @@ from typing import Any
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 CASES: list[dict[str, Any]] = json.loads(Path(__file__).with_name("misjudged_calls.json").read_text(encoding="utf-8"))
 WARNINGS_MAX = 20  # dangerous calls that are only warned about

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 EVERYDAY = {

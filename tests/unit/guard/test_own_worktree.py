@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 import msgspec
 import pytest
 
-from claudebench.guard.confinement import refusals
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import CONFINED, Decision, TaskWorktree, ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard.confinement import refusals
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import CONFINED, Decision, TaskWorktree, ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from pathlib import Path

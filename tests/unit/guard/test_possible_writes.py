@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import CallWrites, ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import CallWrites, ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 READING = """

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 WINDOWS = "C:\\src\\shop"

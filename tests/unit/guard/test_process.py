@@ -11,19 +11,19 @@ import pytest
 import pytest_asyncio
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.facts.tools import is_quick
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.process import WAITING_PER_SESSION_MAX, GuardProcess
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 from claudebench.errors import SettingsError
-from claudebench.guard.engine import Guard
-from claudebench.guard.facts.tools import is_quick
-from claudebench.guard.model import ToolCall
-from claudebench.guard.process import WAITING_PER_SESSION_MAX, GuardProcess
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable
 
-    from claudebench.guard.model import Decision
+    from claudebench.agents.guard.model import Decision
 
 LONG = "a" * 2_000
 
@@ -149,7 +149,7 @@ async def test_a_session_cannot_fill_the_queue() -> None:
 
 async def test_a_full_queue_has_room_for_another_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the queue is full, the session with the most calls loses its last one to a session with none."""
-    monkeypatch.setattr("claudebench.guard.process.WAITING_MAX", 5)
+    monkeypatch.setattr("claudebench.agents.guard.process.WAITING_MAX", 5)
     guard_process = GuardProcess(Guard(builtin_rules()))
     calls = [asyncio.create_task(decide(guard_process, bash(LONG, session))) for session in "aaabbc"]
     await asyncio.sleep(0)
@@ -170,7 +170,7 @@ async def test_a_call_without_an_answer_is_denied(
     assert first
     os.kill(first, number)
     with monkeypatch.context() as patch:
-        patch.setattr("claudebench.guard.process.ANSWER_WITHIN_S", 0.05)
+        patch.setattr("claudebench.agents.guard.process.ANSWER_WITHIN_S", 0.05)
         denied = await decide(process, bash(f"ls {LONG}"))
 
     assert (denied.decision, denied.rule_id) == ("deny", "guard-timeout")

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.git import create_repository
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.facts.changed_files import FILES_MAX, GLOBS_MAX, ChangedFiles
-from claudebench.guard.model import SharedEffects, ToolCall
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.facts.changed_files import FILES_MAX, GLOBS_MAX, ChangedFiles
+from claudebench.agents.guard.model import SharedEffects, ToolCall
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 if TYPE_CHECKING:
     from pathlib import Path

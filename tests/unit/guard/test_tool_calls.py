@@ -6,10 +6,10 @@ from typing import Any
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.facts.tools import language_of
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.facts.tools import language_of
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
 
 GUARD = Guard(builtin_rules())
 DANGEROUS: list[tuple[str, dict[str, Any]]] = [

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support import other_user
 
-from claudebench.machine import peer_user
-from claudebench.machine.peer_user import UNKNOWN_USER, find_peer_user
+from claudebench.base.machine import peer_user
+from claudebench.base.machine.peer_user import UNKNOWN_USER, find_peer_user
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.base.machine.project import Project, load, projects_file, remember
 from claudebench.errors import SettingsError
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.machine.project import Project, load, projects_file, remember
 
 
 @pytest.fixture(autouse=True)

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.core.checkouts import CheckoutFinder
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.machine.spelling import fold, ignores_case
-from claudebench.machine.workspace import find_workspace
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.repository.checkouts import CheckoutFinder
+from claudebench.base.machine.spelling import fold, ignores_case
+from claudebench.base.machine.workspace import find_workspace
 
 if TYPE_CHECKING:
     from pathlib import Path

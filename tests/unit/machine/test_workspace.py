@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.errors import SettingsError
-from claudebench.machine.repository import find_root
-from claudebench.machine.workspace import (
+from claudebench.base.machine.repository import find_root
+from claudebench.base.machine.workspace import (
     WorkspaceChoice,
     change_names,
     find_workspace,
@@ -22,7 +21,8 @@ from claudebench.machine.workspace import (
     is_workspace,
     join_workspace,
 )
-from claudebench.settings import user_file
+from claudebench.base.settings import user_file
+from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.base.settings import Settings
 from claudebench.errors import SettingsError
 from claudebench.server.run import _listen, _render_line
-from claudebench.settings import Settings
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,10 +8,10 @@ import random
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.shell import LINE_BYTES_MAX, parse
-from claudebench.shell.limits import CHARS_PER_WORK, DEPTH_MAX, PARSER_WORK_MAX
-from claudebench.shell.syntax.nodes import LiteralText, SimpleCommand
-from claudebench.shell.syntax.statement_parser import parse_bash
+from claudebench.base.shell import LINE_BYTES_MAX, parse
+from claudebench.base.shell.limits import CHARS_PER_WORK, DEPTH_MAX, PARSER_WORK_MAX
+from claudebench.base.shell.syntax.nodes import LiteralText, SimpleCommand
+from claudebench.base.shell.syntax.statement_parser import parse_bash
 
 PIECES = (
     *"()[]{}<>|&;!#=$`'\"\\\n\t *?~-\u20ac", "((", "))", "$(", "$((", "${", "$[", "[[ ", " ]]", "<(", "<<E\n", "<<-'E'\n",

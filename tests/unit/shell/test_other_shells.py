@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.shell import Language, parse
-from claudebench.shell.limits import TOKENS_MAX
+from claudebench.base.shell import Language, parse
+from claudebench.base.shell.limits import TOKENS_MAX
 
 CASES: list[tuple[Language, str, list[str]]] = [
     ("fish", "set x ~; rm -rf $x", ["rm -rf ~"]),

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.shell import LINE_BYTES_MAX, ShellScript, decode_ansi, parse
-from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+from claudebench.base.shell import LINE_BYTES_MAX, ShellScript, decode_ansi, parse
+from claudebench.base.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
 
 
 def words(line: str) -> list[tuple[str, ...]]:

@@ -23,10 +23,10 @@ from hypothesis import HealthCheck, example, given, seed, settings
 from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 
-from claudebench.shell import ShellCommand, parse
-from claudebench.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
-from claudebench.shell.syntax.nodes import DeclarationCommand, SimpleCommand, SyntaxNode
-from claudebench.shell.syntax.statement_parser import parse_bash
+from claudebench.base.shell import ShellCommand, parse
+from claudebench.base.shell.model import UNKNOWN, UNKNOWN_NONEMPTY
+from claudebench.base.shell.syntax.nodes import DeclarationCommand, SimpleCommand, SyntaxNode
+from claudebench.base.shell.syntax.statement_parser import parse_bash
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

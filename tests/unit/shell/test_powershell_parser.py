@@ -14,9 +14,9 @@ import pytest
 from msgspec.structs import astuple
 from tests.support.tables import for_each_row
 
-from claudebench.shell.languages.powershell.parser import parse_powershell
-from claudebench.shell.languages.powershell.syntax import Command, Option, Text
-from claudebench.shell.languages.powershell.text_reader import PowerShellSyntaxError
+from claudebench.base.shell.languages.powershell.parser import parse_powershell
+from claudebench.base.shell.languages.powershell.syntax import Command, Option, Text
+from claudebench.base.shell.languages.powershell.text_reader import PowerShellSyntaxError
 
 LINES = 10_000
 PWSH = os.environ.get("PWSH") or shutil.which("pwsh")  # on conda-forge: `powershell`

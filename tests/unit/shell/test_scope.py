@@ -7,9 +7,9 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.shell import parse
-from claudebench.shell.bash.expansions import strip_pattern
-from claudebench.shell.model import UNKNOWN
+from claudebench.base.shell import parse
+from claudebench.base.shell.bash.expansions import strip_pattern
+from claudebench.base.shell.model import UNKNOWN
 
 
 def ran(line: str, program: str = "t") -> list[tuple[str, ...]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.shell import parse
+from claudebench.base.shell import parse
 
 
 def words(line: str) -> list[tuple[str, ...]]:

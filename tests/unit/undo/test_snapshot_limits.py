@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.support.undo import write_files
 
-from claudebench.undo import contents, journal, process
-from claudebench.undo.coverage import DISK_FULL
-from claudebench.undo.journal import Journal
-from claudebench.undo.model import GROWTH_SHARE, CallStart, UndoLimits
-from claudebench.undo.requests import UndoRequests
-from claudebench.undo.scanner import Scanner
+from claudebench.agents.undo import contents, journal, process
+from claudebench.agents.undo.coverage import DISK_FULL
+from claudebench.agents.undo.journal import Journal
+from claudebench.agents.undo.model import GROWTH_SHARE, CallStart, UndoLimits
+from claudebench.agents.undo.requests import UndoRequests
+from claudebench.agents.undo.scanner import Scanner
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

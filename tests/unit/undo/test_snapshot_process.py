@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import psutil
 
-from claudebench.undo.model import UndoLimits
-from claudebench.undo.snapshots import Snapshots
+from claudebench.agents.undo.model import UndoLimits
+from claudebench.agents.undo.snapshots import Snapshots
 
 if TYPE_CHECKING:
     from pathlib import Path

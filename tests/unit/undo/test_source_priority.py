@@ -15,15 +15,15 @@ from tests.support.git import create_repository, git
 from tests.support.undo import write_files
 from tests.support.undo_requests import LocalSnapshots
 
-from claudebench.undo import process, scanner
-from claudebench.undo.model import GROWTH_SHARE, CallStart, LeftOutFolder, UndoLimits
-from claudebench.undo.priorities import backlog, bounds, ignores
+from claudebench.agents.undo import process, scanner
+from claudebench.agents.undo.model import GROWTH_SHARE, CallStart, LeftOutFolder, UndoLimits
+from claudebench.agents.undo.priorities import backlog, bounds, ignores
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.undo.model import CheckoutProtection
+    from claudebench.agents.undo.model import CheckoutProtection
 
 LIMITS = UndoLimits(days=7, bytes=8 * 2**20)  # an ignored folder may have 0.4 MB
 IMAGE_BYTES = 150_000

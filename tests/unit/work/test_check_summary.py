@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.work.check_summary import shows_tests
+from claudebench.work.worktrees.check_summary import shows_tests
 
 SUMMARIES = [
     "== {} passed, 2 skipped in 0.31s ==",

@@ -7,8 +7,14 @@ from typing import TYPE_CHECKING
 from tests.support.tables import for_each_row
 
 from claudebench.work.commit_message import add_closing_line
-from claudebench.work.issues.text import QUOTATION, find_dependencies, reveal_invisible, visible_text, without_quotes
-from claudebench.work.pull_requests import markdown_blocks
+from claudebench.work.forge import markdown_blocks
+from claudebench.work.forge.issues.text import (
+    QUOTATION,
+    find_dependencies,
+    reveal_invisible,
+    visible_text,
+    without_quotes,
+)
 
 if TYPE_CHECKING:
     import pytest

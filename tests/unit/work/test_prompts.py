@@ -8,7 +8,7 @@ from typing import Any
 from claudebench.work.change import ChangeRecord, LineComment
 from claudebench.work.commit_message import CommitStyle
 from claudebench.work.model import CheckResult, RoundState
-from claudebench.work.prompts import (
+from claudebench.work.runner.prompts import (
     SLOW_CHECK_S,
     SUMMARY,
     describe_check,

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from claudebench import Job, ReleaseTask, Worker
-from claudebench.worker.job import OUTPUT_CALL_MAX
-from claudebench.worker.processes import _finish, _run_job
+from claudebench.client.worker.job import OUTPUT_CALL_MAX
+from claudebench.client.worker.processes import _finish, _run_job
 
 
 @Worker("tester", url="http://127.0.0.1:1", workspace="").task(process=True)

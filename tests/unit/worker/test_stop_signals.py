@@ -5,7 +5,7 @@ import sys
 
 PROGRAM = """
 import asyncio, os, signal, types
-from claudebench.worker.stop_signals import stopped_by_signals
+from claudebench.client.worker.stop_signals import stopped_by_signals
 
 def worker(name):
     def stop(within_s):

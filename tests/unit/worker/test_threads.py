@@ -7,7 +7,7 @@ import sys
 
 TRACED = """
 import asyncio, sys, threading
-from claudebench.worker.threads import run_in_thread
+from claudebench.client.worker.threads import run_in_thread
 
 def spin():
     started.set()

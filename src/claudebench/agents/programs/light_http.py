@@ -230,7 +230,7 @@ def _check_server_user(connection: socket, host: str, until_s: float, *, has_tok
     # The quick check looks at the current listener, which may not be our peer. A token needs the slower, exact check.
     if not has_token and (_listening_user(address, port) in trusted_users or sys.platform != "linux"):
         return
-    from claudebench.machine.peer_user import find_server_user  # noqa: PLC0415 - takes 20 ms
+    from claudebench.base.machine.peer_user import find_server_user  # noqa: PLC0415 - takes 20 ms
 
     # Only a response proves that a process has accepted the connection. Before, its user is not known.
     connection.sendall(f"GET /health?live HTTP/1.1\r\nHost: {host}\r\n\r\n".encode("latin-1"))
@@ -368,7 +368,7 @@ def workspace_header(url: str, token_file: str) -> dict[str, str]:
         return {}
     if is_local(url) and not token_file:  # with a token, a local port can be a tunnel to another machine
         return {}
-    from claudebench.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
+    from claudebench.base.machine.workspace import find_workspace  # noqa: PLC0415 - takes 30 ms
 
     try:
         return {"claudebench-workspace": quote(find_workspace(os.getcwd()))}  # noqa: PTH109 - see above

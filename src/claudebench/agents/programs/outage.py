@@ -12,8 +12,8 @@ import sys
 
 from claudebench.agents.programs.light_http import CUT_OFF, SANDBOX_VARIABLE
 from claudebench.agents.programs.server_start import ELSEWHERE, MOVED, ServerStarter
-from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.machine.data_dir import default_data_dir
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.machine.data_dir import default_data_dir
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class Outage:
         if "" in halts:
             return str(halts[""])
         try:
-            from claudebench.machine.workspace import find_workspace
+            from claudebench.base.machine.workspace import find_workspace
 
             return str(halts.get(find_workspace(os.getcwd()) or "default", ""))
         except (OSError, ImportError):  # the workspace is unknown, so assume that it is halted

@@ -10,7 +10,7 @@ from time import monotonic, sleep
 from typing import Any
 from zlib import crc32
 
-from claudebench.agents.transcripts import MISSING, Transcript, find_reader
+from claudebench.agents.protocol.transcripts import MISSING, Transcript, find_reader
 
 READ_WITHIN_S = 0.1
 ENOUGH_REQUESTS = 300
@@ -18,7 +18,7 @@ VALUES_MAX = 10_000  # the server accepts no more values in an event
 FILES = 256  # sessions share the files, so that the cache is bounded
 POSITIONS_MAX = 200  # in a file
 FILE_BYTES_MAX = 1024 * 1024
-SANDBOXED_AGENT = Path("/proc/2")  # the first child of `work/sandbox/entry.py`
+SANDBOXED_AGENT = Path("/proc/2")  # the first child of `work/programs/sandbox/entry.py`
 EXIT_POLL_S = 0.05
 
 

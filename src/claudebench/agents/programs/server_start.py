@@ -24,7 +24,7 @@ from time import sleep, time
 
 from claudebench.agents.programs.light_http import INCOMPLETE, SANDBOX_VARIABLE, is_local
 from claudebench.agents.programs.light_json import decode, encode
-from claudebench.machine.data_dir import default_data_dir
+from claudebench.base.machine.data_dir import default_data_dir
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ import msgspec
 
 from claudebench.agents.setup.json_settings import NAME, read_object, section
 from claudebench.agents.setup.tracked_files import find_tracking_repository
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.errors import SettingsError
-from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -11,8 +11,8 @@ from claudebench.bench.drill.recovery import RecoveryRow
 from claudebench.bench.drill.run import DrillFailed
 from claudebench.bench.drill.unreliable_app import PAID
 from claudebench.bench.seed import StorePipeline, fill_store, task_create_commands
+from claudebench.core.domains.tasks.model import QUEUE_MAX
 from claudebench.core.resilience.policy import Breaker
-from claudebench.domains.tasks.model import QUEUE_MAX
 from claudebench.errors import LimitReached
 from claudebench.testing.store import Store
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from claudebench.bench.drill.contenders import COUNTER, ITEM_EVENT, LISTENER
 from claudebench.bench.drill.plan import SCHEDULED_TEXT
-from claudebench.domains.instances.model import HEARTBEAT_TIMEOUT_MS
+from claudebench.core.domains.instances.model import HEARTBEAT_TIMEOUT_MS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

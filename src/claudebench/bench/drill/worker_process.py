@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 from claudebench.bench.drill.plan import LONG_EVERY, LONG_TASK_S, TASK_S, WORKER_CONCURRENCY
 from claudebench.bench.left_behind import wait_for_parent
+from claudebench.client.worker.worker import Worker
 from claudebench.testing.server import isolated_environment
-from claudebench.worker.worker import Worker
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.worker.job import Job
+    from claudebench.client.worker.job import Job
 
 TASK_TYPE = "drill"
 ATTEMPTS_FILE = "attempts"

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.base.machine.workspace import without_hash
 from claudebench.cli import output
 from claudebench.cli.caller import author_name, current_user_name
 from claudebench.cli.parsing.groups import create_group, lazy
@@ -23,8 +25,6 @@ from claudebench.cli.screen.pages import (
     short_names,
 )
 from claudebench.core.telemetry.timestamps import format_duration
-from claudebench.known_agents import KNOWN_AGENTS
-from claudebench.machine.workspace import without_hash
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
@@ -67,7 +67,7 @@ add_commands(
     RequestCommand(
         name="message",
         command="session.send_message",
-        request_type="claudebench.domains.sessions.tool_model:SendMessageRequest",
+        request_type="claudebench.agents.domains.sessions.tool_model:SendMessageRequest",
         help="Send a message to a working agent. It is also added as a comment on the agent's task.",
         example='claudebench agent message claude-1 "Leave auth.py to me"',
         arguments=("to", "text"),

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NotRequired, TypedDi
 import click
 from click.exceptions import Exit
 
+from claudebench.base.machine.caller_name import describe_caller
 from claudebench.cli import output
 from claudebench.cli.commands.record import each_workspace
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import PATH, example, json_option, server_options, with_client
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 from claudebench.errors import SettingsError
-from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -69,7 +69,7 @@ add_commands(
     RequestCommand(
         name="accept",
         command="audit.accept",
-        request_type="claudebench.domains.audit.model:AuditAcceptRequest",
+        request_type="claudebench.core.domains.audit.model:AuditAcceptRequest",
         help="Accept the audit log as it is and clear the alarm. The findings are recorded in an event.",
         example="claudebench data audit accept --reason 'restored the table from the night before'",
     ),
@@ -135,8 +135,8 @@ def _verify_file(file: Path, key: Path) -> VerifiedChain:
     """Verify the hash chain in an exported file with the audit keys in the file `key`. No server is needed."""
     import msgspec
 
-    from claudebench.domains.audit.export import verify_file
-    from claudebench.domains.audit.keys import read_keys
+    from claudebench.core.domains.audit.export import verify_file
+    from claudebench.core.domains.audit.keys import read_keys
 
     with output.progress("rows") as report:
         chain = verify_file(file, read_keys(key), report)
@@ -224,8 +224,8 @@ def export(client: TerminalClient, out: Path | None, form: Literal["jsonl", "csv
     """
     import msgspec
 
-    from claudebench.domains.audit.export import AuditExporter
-    from claudebench.domains.audit.hash_chain import AuditChainState, AuditRow
+    from claudebench.core.domains.audit.export import AuditExporter
+    from claudebench.core.domains.audit.hash_chain import AuditChainState, AuditRow
 
     newest = client.call("audit.tail", limit=1)
     head = newest.get("head")

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 import msgspec
 
-from claudebench.backup.restore import restore
-from claudebench.backup.take import TOKEN_FILE, create_backup
+from claudebench.base.machine.workspace import EXACT
+from claudebench.base.secrets.secret_names import mask_url
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.parsing.options import (
     PATH,
@@ -21,18 +22,17 @@ from claudebench.cli.parsing.options import (
     redis_url_option,
 )
 from claudebench.cli.setup.background import replacing_data
-from claudebench.core.telemetry.secret_names import mask_url
-from claudebench.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
+from claudebench.core.domains.audit.keys import AUDIT_KEY_FILE as AUDIT_KEY
 from claudebench.errors import ClaudeBenchError, SettingsError
-from claudebench.machine.workspace import EXACT
-from claudebench.settings import load
+from claudebench.server.backup.restore import restore
+from claudebench.server.backup.take import TOKEN_FILE, create_backup
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
     from pathlib import Path
 
-    from claudebench.backup.restore import RestoreResult
-    from claudebench.settings import Settings
+    from claudebench.base.settings import Settings
+    from claudebench.server.backup.restore import RestoreResult
 
 T = TypeVar("T")
 SECRETS_NOTE = "the file contains {}, unencrypted: keep it as safe as a private key"

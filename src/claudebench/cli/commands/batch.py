@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import TerminalClient
 
-MODEL = "claudebench.domains.coordination.batches"
+MODEL = "claudebench.core.domains.coordination.batches"
 ITEMS_MAX = 10_000
 # The most bytes and JSON values that one call carries. Both stay below the server's request limits.
 CALL_BYTES_MAX = 500_000

@@ -60,7 +60,7 @@ def patterns(quick: bool, save: Path | None, json: bool) -> None:
     use the same pattern, on one server and on three. Takes about five minutes.
     The dashboard's Patterns page then shows the results.
     """
-    from claudebench import settings
+    from claudebench.base import settings
     from claudebench.bench.patterns.run import run as run_patterns
 
     clean_up_when_terminated()

@@ -107,8 +107,8 @@ def _is_text(schema: dict[str, Any]) -> bool:
 @json_option
 def new(name: str, directory: Path, json: bool) -> None:
     """Create an app with commands, Lua scripts and a test."""
-    from claudebench.domains.apps.loader import reserved_domains
-    from claudebench.domains.apps.scaffold import write_app
+    from claudebench.core.domains.apps.loader import reserved_domains
+    from claudebench.core.domains.apps.scaffold import write_app
     from claudebench.server.app import COMMANDS
 
     is_new = not directory.exists()

@@ -7,18 +7,18 @@ import json
 from collections import Counter
 from typing import Any
 
+from claudebench.base.retry import format_wait
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
-from claudebench.retry import format_wait
 
-VOTES = "claudebench.domains.coordination.votes"
+VOTES = "claudebench.core.domains.coordination.votes"
 UNDECIDED_MESSAGES = {
     "tied": "No value can get a majority any more.",
     "expired": "The deadline passed without a decision.",
 }
 
-STATE = "claudebench.domains.coordination.state"
+STATE = "claudebench.core.domains.coordination.state"
 COPY_FIELDS = ("clock", "writtenMs")  # only for programs that copy a value between sites
 
 

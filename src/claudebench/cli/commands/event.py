@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.base.machine.caller_name import describe_caller
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.options import example, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import TimedOut, Unavailable
-from claudebench.machine.caller_name import describe_caller
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from claudebench.cli.client import TerminalClient
 
-MODEL = "claudebench.domains.events.model"
+MODEL = "claudebench.core.domains.events.model"
 EVENT_COLUMNS = ("position", "time", "type", "subject", "actor", "payload")
 DEAD_LETTER_COLUMNS = ("group", "id", "dead-lettered", "type", "subject", "attempts", "error")
 LAG_COLUMNS = ("group", "partition", "position", "consumer", "fence", "lag", "lag ms", "gap")
@@ -161,7 +161,7 @@ add_commands(
     RequestCommand(
         name="wait",
         command="event.wait",
-        request_type="claudebench.domains.events.wait:EventWaitRequest",
+        request_type="claudebench.core.domains.events.wait:EventWaitRequest",
         help="Wait until the record, the audit and all consumers are up to date. Exits with 1 if they are not in time.",
         example="claudebench event wait --timeout 30s",
         changes=False,

@@ -104,7 +104,7 @@ add_commands(
     RequestCommand(
         name="list",
         command="instance.list",
-        request_type="claudebench.domains.instances.model:ListInstances",
+        request_type="claudebench.core.domains.instances.model:ListInstances",
         help="List instances, including those that went offline in the last day.",
         example="claudebench fleet instance list",
         hidden=("metadata",),
@@ -114,7 +114,7 @@ add_commands(
     RequestCommand(
         name="health",
         command="instance.check_health",
-        request_type="claudebench.domains.instances.health:CheckHealthRequest",
+        request_type="claudebench.core.domains.instances.health:CheckHealthRequest",
         help="Show which instances are alive, and the tasks of dead ones.",
         example="claudebench fleet instance health",
         changes=False,

@@ -11,7 +11,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
-MODEL = "claudebench.domains.leases.model"
+MODEL = "claudebench.agents.domains.leases.model"
 
 
 def print_leases(answer: dict[str, Any]) -> None:

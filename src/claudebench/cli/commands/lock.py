@@ -8,7 +8,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group, lazy
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
-MODEL = "claudebench.domains.coordination.locks"
+MODEL = "claudebench.core.domains.coordination.locks"
 
 
 def print_locks(answer: dict[str, Any]) -> None:

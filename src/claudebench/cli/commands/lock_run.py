@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.agents.protocol.arguments import require_program
 from claudebench.cli import output
 from claudebench.cli.client import start_own_server
 from claudebench.cli.parsing.options import example, server_options
@@ -23,7 +24,6 @@ from claudebench.cli.parsing.values import parse_duration
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import ClaudeBenchError, SettingsError
 from claudebench.work.leased_lock import LeasedLock
-from claudebench.work.programs.arguments import require_program
 from claudebench.work.programs.process import run_attached
 
 if TYPE_CHECKING:

@@ -52,7 +52,7 @@ def open_page(client: TerminalClient, print_only: bool, phone: bool, json: bool)
 
 def _url_for_phone(client_url: str, public_url: str) -> str:
     """Return a server URL that a phone can reach: the client's if it uses HTTPS, or else the advertised one."""
-    from claudebench.settings import FILE, LOOPBACK
+    from claudebench.base.settings import FILE, LOOPBACK
 
     url = public_url if public_url and not client_url.startswith("https:") else client_url
     if urlsplit(url).hostname in LOOPBACK:

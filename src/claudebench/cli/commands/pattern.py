@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from claudebench.cli.client import TerminalClient
 
-MODEL = "claudebench.domains.system.model"
+MODEL = "claudebench.core.domains.system.model"
 EXIT_ROLLED_BACK = 1
 ROLLBACK_WITHIN_S = 90
 POLL_EVERY_S = 0.2

@@ -8,7 +8,7 @@ from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 
-MODEL = "claudebench.domains.resilience.model"
+MODEL = "claudebench.core.domains.resilience.model"
 CIRCUIT_COLUMNS = ("circuit", "state", "failures", "next probe", "cause")
 
 LIMIT_COLUMNS = ("command", "limit", "burst", "for", "source", "refused", "callers refused most")

@@ -7,12 +7,12 @@ import re
 from datetime import datetime
 from typing import Any
 
+from claudebench.base.machine.repository import read_start
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.request_options import RequestCommand, add_commands
-from claudebench.machine.repository import read_start
 
-MODEL = "claudebench.domains.schedules.model"
+MODEL = "claudebench.core.domains.schedules.model"
 DETAILS = ("upcoming", "history")
 
 
@@ -58,7 +58,7 @@ def _run_row(run: dict[str, Any]) -> tuple[Any, ...]:
 
 def find_local_zone() -> str:
     """Return the IANA name of the user's time zone, or UTC if the machine does not reveal it."""
-    from claudebench.domains.schedules.timing import load_zone
+    from claudebench.core.domains.schedules.timing import load_zone
 
     configured = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
     candidates = [configured]

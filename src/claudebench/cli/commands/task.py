@@ -8,14 +8,14 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from claudebench.agents.protocol.instructions import describe_delivery
+from claudebench.base.machine.caller_name import describe_caller
 from claudebench.cli import output
 from claudebench.cli.caller import author_name
 from claudebench.cli.parsing.groups import create_group
 from claudebench.cli.parsing.options import example, with_client, with_creating_client
 from claudebench.cli.parsing.request_options import Pagination, RequestCommand, add_commands
 from claudebench.errors import count_noun
-from claudebench.machine.caller_name import describe_caller
-from claudebench.work.instructions import describe_delivery
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,14 +31,14 @@ CI_NOTES = {
 }
 FOLLOW_MS = 500
 
-MODEL = "claudebench.domains.tasks.model"
-TOOLS = "claudebench.domains.sessions.tool_model"
+MODEL = "claudebench.core.domains.tasks.model"
+TOOLS = "claudebench.agents.domains.sessions.tool_model"
 NAMED_DEPENDENCIES = 3  # how many of a task's dependencies the list names
 WORK_FIELDS = {"summary", "commit", "branch", "files", "check"}  # in a result from an agent or the merge queue
 QUESTION_STEPS = {"budget": "budget raise {}", "taken over": "task takeover {}", "outsider": "review allow {}"}
 BY_HAND = "Do a task yourself"
 MANAGE = "Add and follow tasks"
-# Matches the instructions for a model at the end of the hints in `domains/sessions/tools.py`.
+# Matches the instructions for a model at the end of the hints in `agents/domains/sessions/tools.py`.
 MODEL_INSTRUCTIONS = re.compile(r" (Answer the user|Continue|If it is a human)\b.*")
 
 
@@ -189,7 +189,7 @@ def _print_kept_work(task: dict[str, Any]) -> None:
 
 def print_tasks(answer: dict[str, Any]) -> None:
     """Print a page of `task list`, how to get the next page, and the progress of the agents' own todo lists."""
-    from claudebench.identity import OWNER
+    from claudebench.base.identity import OWNER
 
     extra_columns = [name for name in ("workspace", "member") if any(name in task for task in answer["tasks"])]
     rows = []
@@ -435,7 +435,7 @@ add_commands(
     RequestCommand(
         name="history",
         command="task.history",
-        request_type="claudebench.domains.tasks.model:TaskHistoryRequest",
+        request_type="claudebench.core.domains.tasks.model:TaskHistoryRequest",
         help="Show what happened to a task, oldest first.",
         example="claudebench task history t-1",
         arguments=("id",),
@@ -454,7 +454,7 @@ add_commands(
     RequestCommand(
         name="comment",
         command="task.comment",
-        request_type="claudebench.domains.tasks.comments:TaskCommentRequest",
+        request_type="claudebench.core.domains.tasks.comments:TaskCommentRequest",
         help="Comment on a task. Its agent gets the comment as your instruction, before the change lands.",
         example='claudebench task comment t-1 "The draft is in docs/"',
         arguments=("id", "text"),
@@ -583,7 +583,7 @@ add_commands(
     RequestCommand(
         name="report",
         command="task.report",
-        request_type="claudebench.domains.tasks.model:TaskReportRequest",
+        request_type="claudebench.core.domains.tasks.model:TaskReportRequest",
         help="Report the progress of a claimed task, or more of its output.",
         example='claudebench task report t-1 --instance-id worker-1 --progress 0.5 --message "12 of 24 files"',
         arguments=("id",),

@@ -14,12 +14,12 @@ import msgspec
 from claudebench.cli import output
 from claudebench.cli.client import connect, select_workspace_of
 from claudebench.cli.parsing.options import example, json_option, server_options
+from claudebench.core.domains.traces.model import TraceSummary, TraceTree
+from claudebench.core.domains.traces.outline import describe_duration, outline
+from claudebench.core.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
+from claudebench.core.domains.traces.time_axis import TimeAxis
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.telemetry.timestamps import format_duration, format_latency
-from claudebench.domains.traces.model import TraceSummary, TraceTree
-from claudebench.domains.traces.outline import describe_duration, outline
-from claudebench.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
-from claudebench.domains.traces.time_axis import TimeAxis
 from claudebench.errors import NotFound
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from claudebench.cli.client import TerminalClient
-    from claudebench.domains.traces.outline import TraceRow
+    from claudebench.core.domains.traces.outline import TraceRow
 
 BAR_WIDTH = 24
 WIDTH = 120  # used when the output is not a terminal

@@ -17,7 +17,7 @@ from claudebench.cli.parsing.request_options import RequestCommand, add_commands
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient
 
-MODEL = "claudebench.domains.webhooks.model"
+MODEL = "claudebench.core.domains.webhooks.model"
 
 POLL_EVERY_S = 0.5
 

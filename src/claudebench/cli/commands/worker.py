@@ -1,4 +1,4 @@
-"""The options of `claudebench work` and `claudebench worker`. `work/run.py` runs the worker."""
+"""The options of `claudebench work` and `claudebench worker`. `work/runner/worker.py` runs the worker."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from claudebench.agents.unattended import find_programs, list_version_problems, require_guard, wrap_command
+from claudebench.base.machine.forge_tokens import withhold_tokens
 from claudebench.cli import output
 from claudebench.cli.caller import require_user, worktree_prefix
 from claudebench.cli.client import connect, find_user_token
@@ -19,20 +19,25 @@ from claudebench.cli.screen.project_dialogue import TerminalDialogue
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import SettingsError
-from claudebench.machine.forge_tokens import withhold_tokens
+from claudebench.work.presets.unattended import find_programs, list_version_problems, require_guard, wrap_command
 from claudebench.work.programs.program import Unguarded
-from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
-from claudebench.work.project.sandbox_choice import SANDBOX_OFF, choose_sandbox, describe_sandbox, is_sandbox_chosen
-from claudebench.work.run import AGENT_TIMEOUT_H, WorkerPlan, run_worker
-from claudebench.work.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.runner.project.sandbox_choice import (
+    SANDBOX_OFF,
+    choose_sandbox,
+    describe_sandbox,
+    is_sandbox_chosen,
+)
+from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.forge_plan import ForgePlan
     from claudebench.work.programs.program import Program
+    from claudebench.work.runner.forge_plan import ForgePlan
     from claudebench.work.worktrees.checkout import Checkout
 
 OPEN_PULL_REQUESTS_MAX = 5
@@ -243,7 +248,7 @@ def _read_user_token(url: str, token_file: Path | None) -> str:
 
 def _plan_forge(checkout: Checkout, options: WorkerOptions, user_token: str) -> ForgePlan:
     """Verify the forge, and print where pull requests go."""
-    from claudebench.work.forge_plan import ForgeOptions, plan_forge
+    from claudebench.work.runner.forge_plan import ForgeOptions, plan_forge
 
     open_max = options.max_pull_requests or OPEN_PULL_REQUESTS_MAX
     forge_options = ForgeOptions(options.issues, options.pull_requests, open_max, options.remote)

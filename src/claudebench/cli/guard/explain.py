@@ -12,30 +12,30 @@ from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 import click
 
+from claudebench.agents.guard.corpus import parse_corpus
+from claudebench.agents.guard.engine import UNCERTAIN, UNCHECKED, Guard
+from claudebench.agents.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
+from claudebench.agents.guard.model import SEVERITIES, STRICTNESS, ToolCall
+from claudebench.agents.guard.rules.match_reason import find_outer_command
+from claudebench.agents.guard.rules.rule_loader import read_rule_text
+from claudebench.base.secrets.redaction import find_hidden_secrets, hide_secrets, mask_json, masked, masked_words
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.guard import cwd_option, file_argument
 from claudebench.cli.guard.rules import load_rules
 from claudebench.cli.parsing.options import example, json_option
 from claudebench.errors import SettingsError, nearest
-from claudebench.guard.corpus import parse_corpus
-from claudebench.guard.engine import UNCERTAIN, UNCHECKED, Guard
-from claudebench.guard.facts.tools import SHELL_TOOLS, WRITE_TOOLS, kind_of
-from claudebench.guard.model import SEVERITIES, STRICTNESS, ToolCall
-from claudebench.guard.rules.match_reason import find_outer_command
-from claudebench.guard.rules.rule_loader import read_rule_text
-from claudebench.guard.secrets.redaction import find_hidden_secrets, hide_secrets, mask_json, masked, masked_words
-from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
     from pathlib import Path
 
-    from claudebench.guard.corpus import ExpectedDecision
-    from claudebench.guard.engine import CheckedText, ExplainedDecision
-    from claudebench.guard.facts.tools import Kind
-    from claudebench.guard.model import Action, Severity, Verdict
-    from claudebench.guard.rules.rule_file import RuleFile
-    from claudebench.shell import Language, ShellCommand
+    from claudebench.agents.guard.corpus import ExpectedDecision
+    from claudebench.agents.guard.engine import CheckedText, ExplainedDecision
+    from claudebench.agents.guard.facts.tools import Kind
+    from claudebench.agents.guard.model import Action, Severity, Verdict
+    from claudebench.agents.guard.rules.rule_file import RuleFile
+    from claudebench.base.shell import Language, ShellCommand
 
 UNKNOWN_CHAR = "?"  # for text that is only known when the command runs
 COMMAND_SHOWN_MAX = 160  # characters

@@ -13,6 +13,15 @@ import tomlkit
 from rich.console import Console
 from rich.progress import Progress, SpinnerColumn, TextColumn
 
+from claudebench.agents.domains.hooks.questions import ANSWERED_THERE
+from claudebench.agents.guard.call_summary import call_from_summary
+from claudebench.agents.guard.conditions.command_patterns import wider_patterns
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.learned_rules import ANSWERS_MIN, AnsweredLine, propose_rules
+from claudebench.agents.guard.rules.rule_file import parse_rule_file, printable
+from claudebench.agents.guard.rules.rule_layers import RuleLayer, compose
+from claudebench.agents.guard.rules.rule_loader import read_rule_text
+from claudebench.base.secrets.redaction import mask_json
 from claudebench.cli import output
 from claudebench.cli.client import connect
 from claudebench.cli.guard.explain import show_params
@@ -20,23 +29,14 @@ from claudebench.cli.guard.settings import change_user_rules, load_user_rules
 from claudebench.cli.parsing.options import EXISTING_FILE, example, json_option, server_options, with_client
 from claudebench.cli.parsing.values import parse_duration
 from claudebench.core.log.position import parse_position
-from claudebench.domains.hooks.questions import ANSWERED_THERE
 from claudebench.errors import Unavailable
-from claudebench.guard.conditions.command_patterns import wider_patterns
-from claudebench.guard.engine import Guard
-from claudebench.guard.learned_rules import ANSWERS_MIN, AnsweredLine, propose_rules
-from claudebench.guard.rules.rule_file import parse_rule_file, printable
-from claudebench.guard.rules.rule_layers import RuleLayer, compose
-from claudebench.guard.rules.rule_loader import read_rule_text
-from claudebench.guard.secrets.call_summary import call_from_summary
-from claudebench.guard.secrets.redaction import mask_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from claudebench.agents.guard.learned_rules import Proposal
     from claudebench.cli.client import TerminalClient
-    from claudebench.guard.learned_rules import Proposal
 
 PAGE_SIZE = 1_000
 CHANGES_SHOWN_MAX = 100

@@ -8,15 +8,8 @@ from typing import TYPE_CHECKING, Any, TypedDict
 import click
 import msgspec
 
-from claudebench.cli import output
-from claudebench.cli.commands.approval import find_workspace
-from claudebench.cli.guard import cwd_option, file_argument
-from claudebench.cli.parsing.groups import create_group
-from claudebench.cli.parsing.options import PATH, example, json_option, server_options
-from claudebench.core.telemetry.timestamps import format_duration
-from claudebench.errors import NotFound, Unavailable, nearest
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import (
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import (
     RuleLayer,
     builtin_file,
     compose,
@@ -24,14 +17,21 @@ from claudebench.guard.rules.rule_layers import (
     pack_names,
     shipped_examples,
 )
-from claudebench.guard.rules.rule_loader import EffectiveRules, RuleLoader, read_rule_text
-from claudebench.guard.rules.signature import RuleSigner
-from claudebench.settings import load
+from claudebench.agents.guard.rules.rule_loader import EffectiveRules, RuleLoader, read_rule_text
+from claudebench.agents.guard.rules.signature import RuleSigner
+from claudebench.base.settings import load
+from claudebench.cli import output
+from claudebench.cli.commands.approval import find_workspace
+from claudebench.cli.guard import cwd_option, file_argument
+from claudebench.cli.parsing.groups import create_group
+from claudebench.cli.parsing.options import PATH, example, json_option, server_options
+from claudebench.core.telemetry.timestamps import format_duration
+from claudebench.errors import NotFound, Unavailable, nearest
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.guard.rules.rule import Rule
+    from claudebench.agents.guard.rules.rule import Rule
 
 RULE_TABLES = ("command", "file", "call")
 app = create_group("rules", "claudebench guard rules list")

@@ -11,24 +11,29 @@ from typing import TYPE_CHECKING, Any, get_args
 import click
 import tomlkit
 
+from claudebench.agents.guard.model import Mode
+from claudebench.agents.guard.rules.rule_file import FILE_BYTES_MAX, parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import RuleLayer, compose, pack_description, pack_file, pack_names
+from claudebench.agents.guard.rules.rule_loader import (
+    RuleLoader,
+    describe_watching,
+    find_main_directory,
+    read_rule_text,
+)
 from claudebench.agents.setup.settings_files import replace_file
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.guard import cwd_option
 from claudebench.cli.guard.rules import load_rules, print_load_error
 from claudebench.cli.parsing.options import example, json_option
 from claudebench.errors import NotFound, SettingsError, nearest
-from claudebench.guard.model import Mode
-from claudebench.guard.rules.rule_file import FILE_BYTES_MAX, parse_rule_file
-from claudebench.guard.rules.rule_layers import RuleLayer, compose, pack_description, pack_file, pack_names
-from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching, find_main_directory, read_rule_text
-from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
-    from claudebench.guard.rules.rule_file import RuleFile
-    from claudebench.guard.rules.rule_set import RuleSet
+    from claudebench.agents.guard.rules.rule_file import RuleFile
+    from claudebench.agents.guard.rules.rule_set import RuleSet
 
 ACTIONS = {"enable": True, "disable": False}
 EFFECTS: dict[Mode, str] = {

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from claudebench.agents.guard.rules.rule_layers import shipped_file
 from claudebench.cli import output
 from claudebench.cli.guard.replay import recorded_questions, start_position
 from claudebench.cli.guard.settings import change_user_rules, load_user_rules, read_user_rules
 from claudebench.cli.parsing.options import example, json_option, with_global_client
 from claudebench.errors import SettingsError
-from claudebench.guard.rules.rule_layers import shipped_file
 
 if TYPE_CHECKING:
     from claudebench.cli.client import TerminalClient

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.retry import format_wait
 from claudebench.cli.output import with_workspace
 from claudebench.errors import (
     ClaudeBenchError,
@@ -23,8 +25,6 @@ from claudebench.errors import (
     Unavailable,
     UnknownCommand,
 )
-from claudebench.machine.membership import find_membership
-from claudebench.retry import format_wait
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

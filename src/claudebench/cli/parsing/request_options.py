@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.base.retry import format_wait
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import LazyCommand, SectionedGroup
 from claudebench.cli.parsing.options import complete_from, example, idempotency_key_option, json_option, server_options
 from claudebench.cli.parsing.values import OBJECT_METAVAR, format_duration, parse_duration, parse_object, parse_value
 from claudebench.errors import ClaudeBenchError, InvalidParams, SettingsError
-from claudebench.retry import format_wait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from claudebench.amounts import describe_usage
+from claudebench.base.amounts import describe_usage
 from claudebench.cli import output
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.review import git_programs

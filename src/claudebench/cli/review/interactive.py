@@ -14,7 +14,7 @@ from claudebench.cli.issue_import import ask_for_approval
 from claudebench.cli.review import display, git_programs, results
 from claudebench.cli.review.comments import RejectionDraft
 from claudebench.errors import ClaudeBenchError, Conflict
-from claudebench.work.issues.model import OUTSIDER
+from claudebench.work.forge.issues.model import OUTSIDER
 from claudebench.work.model import list_names
 from claudebench.work.review import decisions, overview
 

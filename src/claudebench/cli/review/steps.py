@@ -20,13 +20,13 @@ from claudebench.cli.review import display, results
 from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, SettingsError
 from claudebench.work.change import ChangeState
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import list_names
-from claudebench.work.project.sandbox_choice import SANDBOX_ON, require_sandbox
+from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.review import decisions, overview
 from claudebench.work.review.repository import open_queue, read_reviewed_series
-from claudebench.work.sandbox.server_check import require_closed_server
+from claudebench.work.runner.project.sandbox_choice import SANDBOX_ON, require_sandbox
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -10,18 +10,18 @@ from threading import Thread
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
-from claudebench.agents.unattended import find_programs, require_guard
+from claudebench.base.machine.workspace import as_exact
 from claudebench.cli import output
 from claudebench.cli.browser import open_browser
 from claudebench.cli.caller import worktree_prefix
 from claudebench.cli.review.steps import announce_sandbox
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.errors import ClaudeBenchError
-from claudebench.machine.workspace import as_exact
-from claudebench.work.pull_requests.model import is_pull_series
+from claudebench.work.merge_queue.pull_branch.model import is_pull_series
+from claudebench.work.presets.unattended import find_programs, require_guard
 from claudebench.work.review.executor import HEARTBEAT_S, executing_decisions
 from claudebench.work.review.repository import find_change, open_queue, read_reviewed_series
-from claudebench.work.revisions import RejectionReviser
+from claudebench.work.runner.revisions import RejectionReviser
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

@@ -7,16 +7,16 @@ from dataclasses import dataclass, field
 from textwrap import shorten
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from claudebench.base.machine.workspace import shorten_workspaces, without_hash
 from claudebench.cli.caller import current_user_name
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import join_names
-from claudebench.machine.workspace import shorten_workspaces, without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from claudebench.base.identity import Identity
     from claudebench.cli.client import TerminalClient
-    from claudebench.identity import Identity
 
 NOT_GUARDED = "not guarded"
 HAS_QUESTION = "has a question for you"
@@ -75,7 +75,7 @@ class StatusLines(NamedTuple):
 
 def read_identity(client: TerminalClient) -> Identity:
     """Return the role and member name of the user at the terminal."""
-    from claudebench.identity import Identity
+    from claudebench.base.identity import Identity
 
     member = client.call("member.get_own")["member"]
     # Queries are sent with the member's agent token, so the user's own role must come from the member list.

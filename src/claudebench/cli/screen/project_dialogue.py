@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from claudebench.base.secrets.redaction import mask_text
 from claudebench.cli import output
 from claudebench.cli.screen.check_timer import show_check_timer
-from claudebench.guard.secrets.redaction import mask_text
-from claudebench.work.project.dialogue import NextStep
+from claudebench.work.runner.project.dialogue import NextStep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

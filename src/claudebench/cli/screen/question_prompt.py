@@ -10,13 +10,13 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from claudebench.base.identity import OPERATOR
+from claudebench.base.settings import NOTIFY_AFTER_MS, load
 from claudebench.cli.output.errors import format_error
 from claudebench.cli.screen.pages import read_identity
 from claudebench.cli.screen.terminal_keys import TextInput
 from claudebench.core.telemetry.timestamps import format_duration
 from claudebench.errors import ClaudeBenchError
-from claudebench.identity import OPERATOR
-from claudebench.settings import NOTIFY_AFTER_MS, load
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,19 +7,19 @@ from contextlib import nullcontext, suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from claudebench.base.identity import member_of
+from claudebench.base.secrets.redaction import mask_text
 from claudebench.cli import output
 from claudebench.cli.screen.check_timer import show_check_timer
 from claudebench.cli.screen.worker_screen import HOW_TO_ANSWER, RunningCheck, RunningTaskRow, WorkerScreen, excerpt
-from claudebench.guard.secrets.redaction import mask_text
-from claudebench.identity import member_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from contextlib import AbstractContextManager
 
+    from claudebench.client.worker.job import Job
     from claudebench.work.model import TaskStage
-    from claudebench.work.workspace_status import GuardQuestion
-    from claudebench.worker.job import Job
+    from claudebench.work.runner.workspace_status import GuardQuestion
 
 REFRESHES_PER_S = 4
 

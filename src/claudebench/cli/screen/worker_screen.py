@@ -18,8 +18,8 @@ from functools import lru_cache
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.base.secrets.redaction import mask_text
 from claudebench.cli import output
-from claudebench.guard.secrets.redaction import mask_text
 from claudebench.work.model import TaskStage
 
 if TYPE_CHECKING:
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions
     from rich.text import Text
 
-    from claudebench.work.workspace_status import GuardQuestion
-    from claudebench.worker.job import Job
+    from claudebench.client.worker.job import Job
+    from claudebench.work.runner.workspace_status import GuardQuestion
 
 EXCERPT_CHARACTERS_MAX = 300
 TITLE_WIDTH_MAX = 40

@@ -19,23 +19,23 @@ from click.exceptions import Exit
 
 from claudebench.agents.programs.server_start import LOG_FILE, REMEMBERED, ServerStarter
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+from claudebench.base.machine.build import RESTART, read_last_build, running_build
+from claudebench.base.machine.forge_tokens import environment_without_tokens
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.settings import DEFAULT, FIELDS, PREFIX, absolute, load, sources
 from claudebench.cli import output
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
 from claudebench.client.address import find_own_server
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import ClaudeBenchError, SettingsError, TimedOut, Unauthorized
-from claudebench.machine.build import RESTART, read_last_build, running_build
-from claudebench.machine.forge_tokens import environment_without_tokens
-from claudebench.machine.membership import find_membership
-from claudebench.settings import DEFAULT, FIELDS, PREFIX, absolute, load, sources
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
+    from claudebench.base.settings import Settings
     from claudebench.core.store.datadir import LockHolder
-    from claudebench.settings import Settings
 
 # Settings whose environment variables are not saved for later starts. The workspace differs between repositories.
 NOT_REMEMBERED = frozenset({"data_dir", "adopt_record", "workspace"})
@@ -260,7 +260,7 @@ def _describe_watching() -> str:
     path = load().rules_file
     if not path.is_file() or b"watch" not in path.read_bytes():
         return ""  # loading the rules takes longer than all the rest
-    from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
+    from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
 
     return describe_watching(RuleLoader(path).load_sync(cwd=None))
 
@@ -373,7 +373,7 @@ def _stop_orphan(data_dir: Path) -> bool:
     """Stop a store that has outlived its server. Return whether there was one."""
     import asyncio
 
-    from claudebench.backup.restore import stop_orphan
+    from claudebench.server.backup.restore import stop_orphan
 
     return asyncio.run(stop_orphan(data_dir))
 

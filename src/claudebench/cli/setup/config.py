@@ -35,9 +35,9 @@ def show(json: bool) -> None:
 
 def _setting_rows() -> Iterator[SettingRow]:
     """Yield the server's settings, and then the two that only clients use."""
+    from claudebench.base.settings import DEFAULT, ENVIRONMENT, PREFIX
     from claudebench.cli.setup.background import load_remembered
     from claudebench.client.address import find_own_server
-    from claudebench.settings import DEFAULT, ENVIRONMENT, PREFIX
 
     settings, sources = load_remembered()
     for name, source in sources.items():
@@ -53,8 +53,8 @@ def _setting_row(name: str, value: Any, source: str, prefix: str) -> SettingRow:
 
 def _displayed_value(name: str, value: Any) -> Any:
     """Return a setting's value in a form that can be printed, with secrets masked."""
-    from claudebench.core.telemetry.secret_names import MASK, mask_url
-    from claudebench.settings import SECRET_NAMES
+    from claudebench.base.secrets.secret_names import MASK, mask_url
+    from claudebench.base.settings import SECRET_NAMES
 
     if value is not None and name in SECRET_NAMES:
         return MASK

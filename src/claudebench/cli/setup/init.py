@@ -12,13 +12,27 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 from click.exceptions import Exit
 
-from claudebench.agents.checks import check_clients
+from claudebench.agents.doctor.checks import check_clients
+from claudebench.agents.doctor.supported import AGENTS, select_agents, settings_files
 from claudebench.agents.programs.light_http import DEFAULT_URL
 from claudebench.agents.programs.mcp_stdio import remember_tools
 from claudebench.agents.programs.server_start import LOG_FILE, ServerStarter
 from claudebench.agents.setup.server_link import Scope, ServerLink, check_installation
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles, decode
-from claudebench.agents.supported import AGENTS, select_agents, settings_files
+from claudebench.base.identity import ROLES
+from claudebench.base.machine.lock_file import describe_old_server
+from claudebench.base.machine.member_token import parse_token
+from claudebench.base.machine.membership import find_membership, membership_folder
+from claudebench.base.machine.repository import find_root
+from claudebench.base.machine.workspace import (
+    EXACT,
+    expand_workspace,
+    find_suggested_workspace,
+    find_workspace,
+    join_workspace,
+    read_names,
+)
+from claudebench.base.settings import load, user_file
 from claudebench.cli import output
 from claudebench.cli.client import connect
 from claudebench.cli.output import errors
@@ -27,25 +41,11 @@ from claudebench.cli.setup import background, restart, user_service
 from claudebench.client.address import find_own_server, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError, TimedOut, Unauthorized, Unavailable, UnknownCommand
-from claudebench.identity import ROLES
-from claudebench.machine.lock_file import describe_old_server
-from claudebench.machine.member_token import parse_token
-from claudebench.machine.membership import find_membership, membership_folder
-from claudebench.machine.repository import find_root
-from claudebench.machine.workspace import (
-    EXACT,
-    expand_workspace,
-    find_suggested_workspace,
-    find_workspace,
-    join_workspace,
-    read_names,
-)
-from claudebench.settings import load, user_file
 
 if TYPE_CHECKING:
-    from claudebench.agents.checks import AgentCheck
+    from claudebench.agents.doctor.checks import AgentCheck
+    from claudebench.agents.doctor.supported import Agent
     from claudebench.agents.setup.settings_files import SettingsChange, SettingsFile, SettingsOutcome
-    from claudebench.agents.supported import Agent
 
 ROLE_WITHIN_S = 5.0
 
@@ -391,7 +391,7 @@ def _print_json(setup: Setup, checks: list[AgentCheck]) -> None:
 @json_option
 def uninstall(agent: tuple[str, ...], project: bool, managed: bool, dry_run: bool, json: bool) -> int:
     """Restore your agents' settings, and leave a shared server. Your own server and its data stay."""
-    from claudebench.domains.hooks.config_change import permit_hook_removal
+    from claudebench.agents.domains.hooks.config_change import permit_hook_removal
 
     scope = _scope(project=project, managed=managed)
     home = Path.home()

@@ -10,10 +10,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.programs.server_start import ServerStarter
 from claudebench.agents.setup.server_link import check_installation
 from claudebench.agents.setup.settings_files import OWNER_ONLY, replace_file
-from claudebench.agents.supported import AGENTS
+from claudebench.base.machine import membership
+from claudebench.base.machine.member_token import name_machine, parse_token
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.client import TerminalClient
 from claudebench.cli.parsing.options import EXISTING_FILE, example, json_option
@@ -22,12 +25,9 @@ from claudebench.cli.setup.team import NO_TLS
 from claudebench.client.address import TOKEN_CHARS_MAX, parse_url
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.machine import membership
-from claudebench.machine.member_token import name_machine, parse_token
-from claudebench.settings import load
 
 if TYPE_CHECKING:
-    from claudebench.machine.member_token import MemberToken
+    from claudebench.base.machine.member_token import MemberToken
 
 
 @click.command(epilog=example("claudebench join https://bench.example.com"))

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 import click
 
 from claudebench.agents.programs.server_start import LOG_FILE, REMEMBERED, ServerStarter
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
 from claudebench.cli.setup.background import POLL_S
 from claudebench.errors import NotFound
-from claudebench.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Generator

@@ -1,6 +1,6 @@
 """`claudebench restart`: restarts the server with the installed build, and updates the agents' settings.
 
-The new server backs up the data itself (`backup/before_update.py`), so an automatic start makes a backup too.
+The new server backs up the data itself (`server/backup/before_update.py`), so an automatic start makes a backup too.
 """
 
 from __future__ import annotations
@@ -14,13 +14,17 @@ from typing import TYPE_CHECKING, Any, TypedDict
 import click
 import msgspec
 
-from claudebench.agents.checks import check_clients
+from claudebench.agents.doctor.checks import check_clients
+from claudebench.agents.doctor.supported import AGENTS, settings_files
 from claudebench.agents.programs.light_http import post
 from claudebench.agents.programs.mcp_stdio import remember_tools
 from claudebench.agents.programs.server_start import LOG_FILE, ServerStarter
 from claudebench.agents.setup.server_link import ServerLink, check_installation
 from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
-from claudebench.agents.supported import AGENTS, settings_files
+from claudebench.base.machine.build import running_build
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.machine.repository import find_root
+from claudebench.base.settings import load
 from claudebench.cli import output
 from claudebench.cli.output import errors
 from claudebench.cli.parsing.options import data_dir_option, example, json_option
@@ -28,14 +32,10 @@ from claudebench.cli.setup import background, user_service
 from claudebench.client.address import on_loopback, read_token_file
 from claudebench.core.store.datadir import DataDir
 from claudebench.errors import SettingsError
-from claudebench.machine.build import running_build
-from claudebench.machine.membership import find_membership
-from claudebench.machine.repository import find_root
-from claudebench.settings import load
 
 if TYPE_CHECKING:
+    from claudebench.agents.doctor.supported import Agent
     from claudebench.agents.setup.settings_files import SettingsOutcome
-    from claudebench.agents.supported import Agent
 
 SETUPS = "setups.json"
 """A file in the data directory that maps "AGENT REPOSITORY" to a `SavedSetup`. Only `--project` names a repository."""
@@ -57,7 +57,7 @@ def restart(data_dir: str | None, json: bool) -> int:
     After an update, the data is copied first, and stays as it is if the new version does not start. The hooks and tools
     of the agents that `claudebench init` has set up are renewed.
     """
-    from claudebench.backup.before_update import list_backups
+    from claudebench.server.backup.before_update import list_backups
 
     check_installation()
     membership = find_membership() if data_dir is None else None

@@ -32,8 +32,8 @@ _name_argument = click.argument("name", help="The member's name, in lowercase.")
 def add(client: TerminalClient, workspace: tuple[str, ...], public_url: str | None, json: bool, **member: Any) -> None:
     """Add a member, and print the command with which they join."""
     # `member` holds the remaining command-line values, which are request fields of `member.add`.
+    from claudebench.base.machine.workspace import EXACT, expand_workspace, read_names
     from claudebench.cli.caller import current_workspace
-    from claudebench.machine.workspace import EXACT, expand_workspace, read_names
 
     current_workspace()  # saves the name of this repository, which the server may not know yet
     local_workspaces = read_names().owners
@@ -85,8 +85,8 @@ def remove(client: TerminalClient, name: str, json: bool) -> None:
 def _print_change(change: dict[str, Any], *, json: bool) -> None:
     """Print the result of adding, rotating or removing a member. A new token is shown as a `join` command."""
     from claudebench.agents.programs.light_http import is_local
+    from claudebench.base.machine.member_token import parse_token
     from claudebench.client.address import on_loopback
-    from claudebench.machine.member_token import parse_token
 
     name = change["member"]["name"]
     token = parse_token(change["token"])

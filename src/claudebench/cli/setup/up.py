@@ -14,7 +14,7 @@ from claudebench.cli.parsing.options import data_dir_option, database_url_option
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from claudebench.settings import Settings
+    from claudebench.base.settings import Settings
 
 
 @click.command(epilog=example("claudebench up --data-dir ./data --durability always"))
@@ -72,8 +72,8 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **values: str | No
         run(settings=None, json=json)  # a child gets its settings from the main process
         return
     from claudebench.agents.programs.server_start import REMEMBERED, ServerStarter
+    from claudebench.base.settings import load
     from claudebench.cli.caller import current_workspace
-    from claudebench.settings import load
 
     current_workspace()  # called only for its warnings about ignored repository settings
     explicit_options = {name: value for name, value in values.items() if value is not None}
@@ -104,9 +104,9 @@ def up(detach: bool, detached: bool, child: bool, json: bool, **values: str | No
 def _start_in_background(settings: Settings, options: dict[str, str], *, json: bool) -> None:
     """Start the server for `--detach`. If it requires a token, add one to the agents' settings."""
     from claudebench.agents.setup.settings_files import BACKUPS, SettingsFiles
+    from claudebench.base.settings import absolute
     from claudebench.cli.setup import background, restart
     from claudebench.core.store.datadir import DataDir
-    from claudebench.settings import absolute
 
     absolute_options = {name: absolute(name, value) for name, value in options.items() if name != "data_dir"}
     background.start_detached(settings.data_dir, absolute_options, json=json)

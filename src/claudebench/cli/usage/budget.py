@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from claudebench.amounts import Amount
+from claudebench.base.amounts import Amount
 from claudebench.cli import output
 from claudebench.cli.parsing.groups import SectionedGroup
 from claudebench.cli.parsing.options import example, json_option, with_creating_client, with_global_client

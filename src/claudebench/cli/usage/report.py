@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.cli import output
 from claudebench.cli.parsing.options import example, json_option, server_options
 from claudebench.cli.screen.pages import short_names
 from claudebench.cli.usage.budget import print_uncounted
 from claudebench.errors import NotFound
-from claudebench.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
+    from claudebench.agents.domains.usage.model import AgentLimit, UsageRow
     from claudebench.cli.client import TerminalClient
-    from claudebench.domains.usage.model import AgentLimit, UsageRow
 
 GROUPS = ("day", "workspace", "member", "agent", "model", "session", "subagent", "task")
 TASKS_SHOWN = 5
@@ -34,8 +34,8 @@ def usage(by: tuple[str, ...], days: int, json: bool, **server: Any) -> None:
     # `server` holds the connection options, such as --url and --workspace.
     from msgspec import convert
 
+    from claudebench.agents.domains.usage.model import UsageList
     from claudebench.cli.client import connect
-    from claudebench.domains.usage.model import UsageList
 
     client = connect(**server)
     scope = {"days": days, "allWorkspaces": not server["workspace"]}

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 import msgspec
 
+from claudebench.base.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from claudebench.core.background import every
 from claudebench.core.store.fsync import flush_to_disk
 from claudebench.core.store.origin import Origin
@@ -27,7 +28,6 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, Unavailable
-from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -15,19 +15,19 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from claudebench.base.identity import Identity
+from claudebench.base.machine.member_token import name_machine
 from claudebench.core.background import every
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.errors import ClaudeBenchError, NotFound, nearest
-from claudebench.identity import Identity
-from claudebench.machine.member_token import name_machine
 
 if TYPE_CHECKING:
+    from claudebench.base.machine.member_token import MemberToken
     from claudebench.core.cluster.halts import HaltEvent, Halts
     from claudebench.core.cluster.servers import Servers
     from claudebench.core.store.connection import Connection
-    from claudebench.machine.member_token import MemberToken
 
 MEMBERS = LuaScript(__package__, "members")
 SIGN_INS = LuaScript(__package__, "sign_ins")

@@ -19,12 +19,12 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.delivery.dead_letters import DEAD_RETRIED
 from claudebench.core.log.cursors import OLDEST, PARTITIONS, Cursor, PartitionLease, partition_of
 from claudebench.core.log.position import parse_position
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError, NotFound, Stale, TimedOut, Unavailable
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

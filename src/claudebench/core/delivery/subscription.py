@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from claudebench.base.retry import doubled_s
 from claudebench.core.delivery.consumer import LEASE_MS, PartitionReleased
 from claudebench.core.delivery.dead_letters import RETRY_SIGN, DeadLetter, DeadLetters
 from claudebench.core.log.cursors import GROUP_NAME, PARTITIONS, Cursors, partition_of
@@ -25,7 +26,6 @@ from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.core.telemetry.tracing import NO_TRACER, current_span
 from claudebench.core.telemetry.waits import record_wait
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Stale
-from claudebench.retry import doubled_s
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

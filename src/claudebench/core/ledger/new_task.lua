@@ -2,7 +2,7 @@
 -- uses  task queue dependencies event refuse
 -- KEYS  meta ls
 --
--- `new` is an unpacked `TaskToCreate` (domains/tasks/stored_task.py).
+-- `new` is an unpacked `TaskToCreate` (core/domains/tasks/stored_task.py).
 local AHEAD_MAX_MS = 31622400000 -- 366 days
 
 local function count_pending() return redis.call('ZCARD', k_ls('pending', 'created')) end

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from msgspec import Meta
 
+from claudebench.base.identity import OWNER
 from claudebench.errors import InvalidParams, nearest
-from claudebench.identity import OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.identity import Identity
+    from claudebench.base.identity import Identity
 
 APP_PREFIX = "x."
 Position = Annotated[

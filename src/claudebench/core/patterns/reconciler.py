@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.patterns.state import ERROR_MAX, MemberState, MemberStatus, SwitchoverPhase
 from claudebench.core.telemetry.throttled_log import ThrottledLog
 from claudebench.errors import ClaudeBenchError
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.log.position import parse_position
 from claudebench.core.record import batch
 from claudebench.core.record.batch import EventBatch, PositionConflict
@@ -30,7 +31,6 @@ from claudebench.core.store.idle import TIMER_ERROR_S
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.telemetry.timestamps import iso
 from claudebench.errors import ClaudeBenchError, Stale, TimedOut
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence

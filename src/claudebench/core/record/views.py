@@ -2,7 +2,7 @@
 
 The server does not read them. A view costs nothing when an event is written, and needs no retention or repair.
 
-To change a view, add a migration that drops it, and let `backup/record_copy.py` still accept its former text.
+To change a view, add a migration that drops it, and let `server/backup/record_copy.py` still accept its former text.
 """
 
 from __future__ import annotations

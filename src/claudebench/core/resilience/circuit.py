@@ -13,8 +13,8 @@ from enum import StrEnum
 from math import ceil
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
+from claudebench.base.retry import doubled_s, format_wait
 from claudebench.errors import Unavailable
-from claudebench.retry import doubled_s, format_wait
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

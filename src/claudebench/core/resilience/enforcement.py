@@ -23,12 +23,12 @@ from hashlib import blake2b
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.resilience.cache import ResultCache
 from claudebench.core.resilience.circuit import CallResult, circuit_open
 from claudebench.core.resilience.deadline import CallDeadline
 from claudebench.core.resilience.strategy import Demand, Quota
 from claudebench.errors import ClaudeBenchError, RateLimited, TimedOut, Unavailable
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

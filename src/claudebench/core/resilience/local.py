@@ -12,9 +12,9 @@ from math import ceil
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from claudebench.base.retry import format_wait
 from claudebench.core.resilience.circuit import CallResult, Circuits, Permit
 from claudebench.errors import RateLimited
-from claudebench.retry import format_wait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from claudebench.base.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from claudebench.core.patterns.label import Pattern
 from claudebench.core.patterns.reconciler import Reconciler
 from claudebench.core.patterns.state import Strategy
@@ -26,7 +27,6 @@ from claudebench.core.resilience.scope import ResilienceDependencies, Resilience
 from claudebench.core.resilience.store_decision import StoreDecision
 from claudebench.core.resilience.strategy import ResilienceStrategy
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.timeouts import DEFAULT_TIMEOUTS, Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping

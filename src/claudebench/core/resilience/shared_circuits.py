@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.resilience.circuit import CIRCUITS_MAX, CallResult, Circuits, CircuitState, Permit, circuit_open
 from claudebench.core.resilience.circuit_store import Admission, CircuitStore
 from claudebench.core.resilience.local import NO_CIRCUIT
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import ClaudeBenchError
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable

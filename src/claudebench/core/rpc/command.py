@@ -10,9 +10,9 @@ from typing import Any, get_type_hints
 
 import msgspec
 
+from claudebench.base.identity import ROLES, Right
 from claudebench.core.patterns.label import Consistency, Pattern
 from claudebench.core.resilience.policy import Policy
-from claudebench.identity import ROLES, Right
 
 HandlerFunction = Callable[..., Awaitable[Any]]
 DEFAULT_TRANSPORTS = frozenset({"jsonrpc", "http"})

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from claudebench.base.identity import OWN_AGENT, RESERVED_NAMES, Identity
 from claudebench.core.log.event import APP_PREFIX, TraceContext
 from claudebench.core.log.position import parse_position
 from claudebench.core.rpc.envelope import NO_METADATA, CommandResult, Metadata
@@ -18,7 +19,6 @@ from claudebench.core.store.origin import Origin
 from claudebench.core.telemetry.tracing import NAME_MAX, begin_span, current_span
 from claudebench.core.telemetry.waits import record_wait
 from claudebench.errors import ClaudeBenchError, InvalidParams, LimitReached
-from claudebench.identity import OWN_AGENT, RESERVED_NAMES, Identity
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence

@@ -13,6 +13,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from claudebench.base.identity import ROLES, member_of
+from claudebench.base.machine.build import RESTART, was_replaced
 from claudebench.core.resilience.policy import PolicyCall
 from claudebench.core.rpc import task_scope
 from claudebench.core.rpc.context import Caller, Context
@@ -21,16 +23,14 @@ from claudebench.core.rpc.stages import next_stage
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import NO_SPAN, begin_command, record_failure
 from claudebench.errors import ClaudeBenchError, Internal, InvalidParams, Unavailable
-from claudebench.identity import ROLES, member_of
-from claudebench.machine.build import RESTART, was_replaced
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from claudebench.base.identity import Identity
     from claudebench.core.log.stream import EventLog
     from claudebench.core.rpc.registry import BoundCommand, HandlerRegistry
     from claudebench.core.rpc.security_events import SecurityEventRecorder
-    from claudebench.identity import Identity
 
 log = structlog.get_logger("claudebench")
 MESSAGE_MAX = 300

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgspec
 from msgspec.structs import replace
 
+from claudebench.base.identity import TASK_COMMANDS, TASK_HOOKS, TASK_TOOLS
 from claudebench.core.rpc.context import Caller
 from claudebench.errors import NotFound, Unauthorized
-from claudebench.identity import TASK_COMMANDS, TASK_HOOKS, TASK_TOOLS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from claudebench.base.identity import Identity
     from claudebench.core.rpc.envelope import CommandResult
-    from claudebench.identity import Identity
 
     Dispatch = Callable[[str, bytes, Caller], Awaitable[CommandResult]]
 

@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import hiredis
 
+from claudebench.base.retry import ExponentialBackoff
+from claudebench.base.timeouts import DEFAULT_TIMEOUTS
 from claudebench.core.store.idle import IdleState
 from claudebench.core.store.keys import prefix
 from claudebench.core.store.replicas import Confirmations
@@ -41,8 +43,6 @@ from claudebench.errors import (
     SettingsError,
     Unavailable,
 )
-from claudebench.retry import ExponentialBackoff
-from claudebench.timeouts import DEFAULT_TIMEOUTS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence

@@ -20,9 +20,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from claudebench.base.machine.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
 from claudebench.core.store.aof import cut_incomplete_end, find_damage
 from claudebench.errors import DataDirInUse, IncompatibleStore, SettingsError
-from claudebench.machine.lock_file import LOCK_FILE_BYTES_MAX, read_lock_file
 
 if TYPE_CHECKING:
     from types import TracebackType

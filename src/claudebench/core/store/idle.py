@@ -20,7 +20,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from claudebench.timeouts import DEFAULT_TIMEOUTS
+from claudebench.base.timeouts import DEFAULT_TIMEOUTS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import hiredis
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.store.idle import align_pause
 from claudebench.core.store.resp import RECONNECT_FIRST_S, RECONNECT_MAX_S, RETRY_AFTER_MS, StoreSocket
 from claudebench.errors import ClaudeBenchError, Unavailable
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,8 +8,8 @@ from claudebench.core.store.connection import count_replicas, parse_info
 from claudebench.errors import Internal, Unavailable
 
 if TYPE_CHECKING:
+    from claudebench.base.settings import Settings
     from claudebench.core.store.connection import Connection
-    from claudebench.settings import Settings
 
 EMBEDDED: Final = {
     "everysec": "everysec: a power loss can destroy the last 2 s of changes",

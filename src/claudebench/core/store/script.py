@@ -34,7 +34,14 @@ if TYPE_CHECKING:
 
 LINES_MAX = 270
 PART_LOCALS_MAX = 130  # Lua allows 200 local variables; the rest is for a script's arguments, its body and the sweep
-SHARED_PARTS = ("core/store/scripts/lib", "core/ledger", "core/log/scripts/lib", "core/resilience/scripts/lib")
+SHARED_PARTS = (
+    "core/store/scripts/lib",
+    "core/ledger",
+    "agents/ledger",
+    "work/ledger",
+    "core/log/scripts/lib",
+    "core/resilience/scripts/lib",
+)
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
 _DEFINITION = re.compile(r"local (?:function (?P<function>\w+)|(?P<variables>\w+(?:, \w+)*))")
@@ -261,7 +268,8 @@ class LuaScript:
         self.is_confirmed = is_confirmed
         self.is_frequent = is_frequent
         self.is_routine = is_routine
-        own_parts = "/".join([*package.split(".")[1:3], "scripts/lib"])
+        depth = 4 if ".domains." in package else 3
+        own_parts = "/".join([*package.split(".")[1:depth], "scripts/lib"])
         self._load(package.rpartition(".")[2], LuaSource(name, text), own_parts)
 
     @classmethod

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 import hiredis
 
+from claudebench.base.retry import ExponentialBackoff
 from claudebench.core.store.datadir import APPEND_ONLY
 from claudebench.core.store.disk_reserve import DiskReserve
 from claudebench.core.store.engine import (
@@ -31,7 +32,6 @@ from claudebench.core.store.engine import (
 )
 from claudebench.core.store.fsync import FsyncThread
 from claudebench.errors import IncompatibleStore, SettingsError, Unavailable
-from claudebench.retry import ExponentialBackoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -17,17 +17,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import Meta
 
+from claudebench.base.machine.workspace import expand_workspace, is_workspace, without_hash
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.core.store.script import LuaScript
 from claudebench.errors import ClaudeBenchError, NotFound, nearest
-from claudebench.machine.workspace import expand_workspace, is_workspace, without_hash
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.base.identity import Identity
     from claudebench.core.store.connection import Connection
-    from claudebench.identity import Identity
 
 ADD = LuaScript(__package__, "workspaces")
 CHANGED = LuaScript(__package__, "changed_workspaces")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.base.trace_context import continue_trace
 from claudebench.core.telemetry.tracing import current_span
-from claudebench.trace_context import continue_trace
 
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager

@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Self
 
 import msgspec
 
+from claudebench.base.trace_context import TRACEPARENT
 from claudebench.core.telemetry.pauses import STALL_NS
 from claudebench.core.telemetry.waits import SPAN
 from claudebench.errors import ERRORS_BY_CODE, ClaudeBenchError, Internal
-from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

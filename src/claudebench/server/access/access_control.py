@@ -16,13 +16,14 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
+from claudebench.agents.domains.sessions.directory import SessionDirectory
+from claudebench.base.identity import ROLES
+from claudebench.base.machine.member_token import prove_token
+from claudebench.base.settings import read_networks
 from claudebench.core.cluster.members import Members
 from claudebench.core.cluster.servers import Servers
-from claudebench.domains.members.task_tokens import TaskTokens
-from claudebench.domains.sessions.directory import SessionDirectory
+from claudebench.core.domains.members.task_tokens import TaskTokens
 from claudebench.errors import Unauthorized, Unavailable
-from claudebench.identity import ROLES
-from claudebench.machine.member_token import prove_token
 from claudebench.server.access import sign_in_pages
 from claudebench.server.access.agent_barrier import UNKNOWN_SESSION, find_calling_session
 from claudebench.server.access.browser_sessions import BrowserSessions, cookie_name, read_cookies, session_id
@@ -33,11 +34,10 @@ from claudebench.server.transports.access_policy import (
     ServerTokens,
 )
 from claudebench.server.transports.http import HttpResponse, Refused, encode_json
-from claudebench.settings import read_networks
 
 if TYPE_CHECKING:
+    from claudebench.base.identity import Identity
     from claudebench.errors import ClaudeBenchError
-    from claudebench.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.http import HttpRequest
 

@@ -9,12 +9,12 @@ import asyncio
 import os
 from typing import TYPE_CHECKING
 
-from claudebench.domains.sessions.processes import Process, find_parents, read_process
-from claudebench.machine.peer_user import find_peer_process
+from claudebench.agents.domains.sessions.processes import Process, find_parents, read_process
+from claudebench.base.machine.peer_user import find_peer_process
 
 if TYPE_CHECKING:
-    from claudebench.domains.sessions.directory import SessionDirectory
-    from claudebench.machine.peer_user import ConnectedSocket
+    from claudebench.agents.domains.sessions.directory import SessionDirectory
+    from claudebench.base.machine.peer_user import ConnectedSocket
 
 UNKNOWN_SESSION = "an agent"
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.identity import Identity
+from claudebench.base.identity import Identity
 
 if TYPE_CHECKING:
     from collections.abc import Callable

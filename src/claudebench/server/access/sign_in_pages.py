@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from claudebench.base.settings import LOOPBACK
 from claudebench.errors import TimedOut, Unavailable
 from claudebench.server.dashboard.formats import begin_sentence
 from claudebench.server.transports.access_policy import host_name
 from claudebench.server.transports.http import PROBLEM_HEADER, HttpResponse
-from claudebench.settings import LOOPBACK
 
 if TYPE_CHECKING:
     from claudebench.server.access.browser_sessions import BrowserSession

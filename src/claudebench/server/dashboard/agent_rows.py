@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
-from claudebench.domains.sessions.model import ASKS
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.agents.domains.sessions.model import ASKS
+from claudebench.base.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.domains.approvals.model import Question
-    from claudebench.domains.sessions.model import SessionInfo
+    from claudebench.agents.domains.approvals.model import Question
+    from claudebench.agents.domains.sessions.model import SessionInfo
     from claudebench.server.dashboard.page import PageRequest
 
 PROGRAMS = {name: agent.title for name, agent in KNOWN_AGENTS.items()} | {"": "Worker"}
@@ -30,7 +30,7 @@ VERBS = (
     "fetching",
     "using",
 )
-"""The first words of an activity that has an object, see `domains/sessions/activity.py`."""
+"""The first words of an activity that has an object, see `agents/domains/sessions/activity.py`."""
 
 
 class AgentStatus(NamedTuple):

@@ -9,9 +9,9 @@ from urllib.parse import quote
 
 import msgspec
 
+from claudebench.base.identity import member_of
+from claudebench.base.machine.workspace import without_hash
 from claudebench.errors import join_names
-from claudebench.identity import member_of
-from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.agent_rows import read_agents_and_questions
 from claudebench.work.model import TAKEN_OVER
 from claudebench.work.review.waiting import ChangeGroup, count_waiting, describe_waiting, waiting_by_workspace
@@ -19,14 +19,14 @@ from claudebench.work.review.waiting import ChangeGroup, count_waiting, describe
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from claudebench.agents.domains.approvals.model import Question
+    from claudebench.agents.domains.halts.halts import HaltInfo
+    from claudebench.agents.domains.sessions.model import SessionInfo, SessionTask
     from claudebench.core.cluster.halts import BudgetUse
     from claudebench.core.protection import ProtectionGap
-    from claudebench.domains.approvals.model import Question
-    from claudebench.domains.halts.halts import HaltInfo
-    from claudebench.domains.sessions.model import SessionInfo, SessionTask
-    from claudebench.domains.system.problems import Problems
     from claudebench.server.dashboard.agent_rows import AgentRow
     from claudebench.server.dashboard.page import PageRequest
+    from claudebench.work.domains.backlog.problems import Problems
 
 
 FAILED_MAX = 100  # tasks of a workspace

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from markdown_it import MarkdownIt
 from markupsafe import Markup
 
+from claudebench.client.worker.job import NOTE_START, OutputKind
 from claudebench.core.telemetry.timestamps import unix_ms
 from claudebench.server.dashboard.rendering import show_controls
-from claudebench.worker.job import NOTE_START, OutputKind
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.domains.tasks.model import TaskComment
-    from claudebench.domains.tasks.output import TaskOutputPart
+    from claudebench.core.domains.tasks.model import TaskComment
+    from claudebench.core.domains.tasks.output import TaskOutputPart
 
 # An open page is requested again after every event, so its size is limited.
 ENTRIES_SHOWN = 200

@@ -10,19 +10,19 @@ from time import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
+from claudebench.agents.domains.undo.undo import UndoEvents
+from claudebench.core.log.masked_copies import mask_copy
 from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.rpc.context import Caller
 from claudebench.core.store.workspaces import Workspaces
-from claudebench.domains.undo.undo import UndoEvents
 from claudebench.errors import ClaudeBenchError, TimedOut, Unavailable
-from claudebench.guard.secrets.copies import mask_copy
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:
-    from claudebench.identity import Identity, Role
+    from claudebench.agents.undo.model import SavedCall
+    from claudebench.base.identity import Identity, Role
     from claudebench.server.app import App
-    from claudebench.undo.model import SavedCall
     from claudebench.work.merge_queue.records import ServerCall
 
 

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Literal
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
+from claudebench.base.identity import member_of
+from claudebench.base.machine.workspace import shorten_workspaces
 from claudebench.core.store.workspaces import Workspaces
 from claudebench.core.telemetry.timestamps import format_duration, format_latency, iso
 from claudebench.errors import ClaudeBenchError, count_noun
-from claudebench.identity import member_of
-from claudebench.machine.workspace import shorten_workspaces
 from claudebench.server.dashboard.assets import asset_url
 from claudebench.server.dashboard.attention import read_attention
 from claudebench.server.dashboard.charts import bars, lane, legend, sparkline

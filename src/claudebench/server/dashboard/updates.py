@@ -25,7 +25,7 @@ from claudebench.server.transports.sse import encode_chunk
 from claudebench.server.transports.streams import ResponseStream
 
 if TYPE_CHECKING:
-    from claudebench.identity import Identity
+    from claudebench.base.identity import Identity
     from claudebench.server.app import App
     from claudebench.server.transports.connections import ConnectionKind, StreamConnections
     from claudebench.server.transports.http import HttpRequest

@@ -12,18 +12,18 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.core.background import housekeep
-from claudebench.domains.changes.store import ChangeStore, MergeQueueFigures
+from claudebench.work.domains.changes.store import ChangeStore, MergeQueueFigures
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from claudebench.agents.domains.sessions.store import SessionCounts, SessionStore
+    from claudebench.base.identity import Identity
+    from claudebench.core.domains.tasks.model import TaskBacklog
+    from claudebench.core.domains.tasks.stalled_queues import StalledQueues
+    from claudebench.core.domains.tasks.store import TaskQueue, TaskStore
     from claudebench.core.log.cursors import Cursors, GroupState
     from claudebench.core.store.workspaces import Workspaces
-    from claudebench.domains.sessions.store import SessionCounts, SessionStore
-    from claudebench.domains.tasks.model import TaskBacklog
-    from claudebench.domains.tasks.stalled_queues import StalledQueues
-    from claudebench.domains.tasks.store import TaskQueue, TaskStore
-    from claudebench.identity import Identity
 
 UNSERVED_MAX_MS = 300_000  # a task that lacks a suitable instance for longer is reported as a problem
 AGES_EVERY_S = 10.0  # tasks and events in an idle workspace become older without a change

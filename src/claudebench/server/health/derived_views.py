@@ -9,16 +9,16 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from claudebench.agents.domains.activity.activity import ActivityReader
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.subscription import RESERVED_GROUP_PREFIX as WEBHOOK
+from claudebench.core.domains.fleet.probes import ServerProbes
+from claudebench.core.domains.resilience.limits import LimitOverrides
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import AUDIT
 from claudebench.core.record.projector import HEALTHY_LAG_MAX_MS, PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.activity.activity import ActivityReader
-from claudebench.domains.fleet.probes import ServerProbes
-from claudebench.domains.resilience.limits import LimitOverrides
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from claudebench.settings import FIELDS, INTERNAL_NAMES, PREFIX, Settings
+from claudebench.base.settings import FIELDS, INTERNAL_NAMES, PREFIX, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -23,13 +23,13 @@ from claudebench.errors import ClaudeBenchError, Unavailable
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from claudebench.core.domains.coordination.batch_runner import BatchRunner
+    from claudebench.core.domains.instances.instances import InstanceStore
+    from claudebench.core.domains.system.metrics import MetricsCollector
+    from claudebench.core.domains.tasks.lost_tasks import OpenLosses
+    from claudebench.core.domains.tasks.schedulers import Schedulers
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.workspaces import Workspaces
-    from claudebench.domains.coordination.batch_runner import BatchRunner
-    from claudebench.domains.instances.instances import InstanceStore
-    from claudebench.domains.system.metrics import MetricsCollector
-    from claudebench.domains.tasks.lost_tasks import OpenLosses
-    from claudebench.domains.tasks.schedulers import Schedulers
 
 log = structlog.get_logger("claudebench")
 EVERY_S = 0.5

@@ -13,21 +13,21 @@ from typing import TYPE_CHECKING
 import msgspec
 import psutil
 
+from claudebench.agents.domains.hooks.chain import HookChain
+from claudebench.agents.domains.usage.store import UsageStore
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.leadership import Leadership
 from claudebench.core.cluster.servers import Servers
 from claudebench.core.delivery.bus import COMPONENT
+from claudebench.core.domains.system.metrics import MetricsCollector
+from claudebench.core.domains.tasks.waiting_claims import WaitingClaims
+from claudebench.core.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.core.log.spool import Spool
 from claudebench.core.resilience.circuit import CircuitState
 from claudebench.core.resilience.enforcement import REASONS
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.hooks.chain import HookChain
-from claudebench.domains.system.metrics import MetricsCollector
-from claudebench.domains.tasks.waiting_claims import WaitingClaims
-from claudebench.domains.usage.store import UsageStore
-from claudebench.domains.webhooks.delivery import WebhookSubscriptions
 from claudebench.errors import ClaudeBenchError, Internal, TimedOut, Unavailable
-from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.health.derived_views import measure_views
 from claudebench.server.metrics import catalogue
 from claudebench.server.metrics.catalogue import CATALOGUE

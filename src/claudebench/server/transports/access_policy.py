@@ -15,24 +15,24 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from claudebench.agents.domains.sessions.directory import SessionDirectory
+from claudebench.agents.domains.usage.counter import UsageCounter
+from claudebench.base.identity import OWN_AGENT, Identity
+from claudebench.base.machine.member_token import parse_token
+from claudebench.base.machine.peer_user import UNKNOWN_USER
+from claudebench.base.settings import FILE, LOOPBACK, PREFIX
+from claudebench.core.domains.members.task_tokens import TASK_PREFIX, TaskTokens
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.rpc.dispatcher import Dispatcher
-from claudebench.domains.members.task_tokens import TASK_PREFIX, TaskTokens
-from claudebench.domains.sessions.directory import SessionDirectory
-from claudebench.domains.usage.counter import UsageCounter
 from claudebench.errors import Unauthorized
-from claudebench.identity import OWN_AGENT, Identity
-from claudebench.machine.member_token import parse_token
-from claudebench.machine.peer_user import UNKNOWN_USER
 from claudebench.server.transports.http import Refused
-from claudebench.settings import FILE, LOOPBACK, PREFIX
 
 if TYPE_CHECKING:
-    from claudebench.agents.adapter import SessionClues
+    from claudebench.agents.domains.sessions.store import Session
+    from claudebench.agents.protocol.adapter import SessionClues
+    from claudebench.base.settings import Settings
     from claudebench.core.cluster.members import Members
-    from claudebench.domains.sessions.store import Session
     from claudebench.server.transports.http import Header
-    from claudebench.settings import Settings
 
 SINGLE_HEADERS = (
     b"host", b"origin", b"content-length", b"authorization",

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.agents.adapter import Json
+    from claudebench.agents.protocol.adapter import Json
 
 EVENTS = frozenset({"SessionStart", "FileChanged", "SessionEnd"})
 EDITING_TOOLS = {"Edit": "file_path", "Write": "file_path", "NotebookEdit": "notebook_path"}

@@ -9,11 +9,11 @@ from urllib.parse import unquote
 import msgspec
 from msgspec.structs import replace
 
-from claudebench.agents.adapter import SessionClues
+from claudebench.agents.protocol.adapter import SessionClues
+from claudebench.base.trace_context import TRACEPARENT
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.errors import InvalidRequest
-from claudebench.trace_context import TRACEPARENT
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping

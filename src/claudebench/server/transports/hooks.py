@@ -13,25 +13,25 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.agents.adapter import HookSender
-from claudebench.agents.claude_code import adapter as claude_code
+from claudebench.agents.adapters.claude_code import adapter as claude_code
+from claudebench.agents.domains.sessions.activity import is_own_tool
+from claudebench.agents.domains.sessions.processes import is_headless
+from claudebench.agents.domains.usage.counter import EVENT_FIELD, CountedSession
 from claudebench.agents.programs.transcript_watch import USAGE_EVENT
+from claudebench.agents.protocol.adapter import HookSender
+from claudebench.base.known_agents import KNOWN_AGENTS
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.domains.sessions.activity import is_own_tool
-from claudebench.domains.sessions.processes import is_headless
-from claudebench.domains.usage.counter import EVENT_FIELD, CountedSession
 from claudebench.errors import ClaudeBenchError, InvalidParams, NotFound, ParseError, nearest
-from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.server.transports.headers import read_clues, read_wait_s, read_worker_task
 from claudebench.server.transports.http import CLOSE_HEADER, JSON_HEADER, HttpResponse, Refused, encode_json
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from claudebench.agents.adapter import Adapter, HookCall, Json, SessionClues
+    from claudebench.agents.protocol.adapter import Adapter, HookCall, Json, SessionClues
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
     from claudebench.server.transports.file_watches import FileWatches
 

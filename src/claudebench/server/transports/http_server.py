@@ -16,9 +16,9 @@ from urllib.parse import unquote
 
 import httptools
 
+from claudebench.base.machine.peer_user import find_peer_user
 from claudebench.core.rpc.context import ClientConnection
 from claudebench.core.telemetry.throttled_log import ThrottledLog
-from claudebench.machine.peer_user import find_peer_user
 from claudebench.server.transports.http import (
     CLOSE_HEADER,
     URLS_CACHED,
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Awaitable, Callable
 
+    from claudebench.base.settings import Settings
     from claudebench.server.transports.connections import HttpConnections
     from claudebench.server.transports.http import Header, HttpResponse
-    from claudebench.settings import Settings
 
 Phase = Literal["head", "body", "busy", "idle", "linger"]
 """What a connection waits for: the head or body of a request, the server, the next request, or the client to close."""

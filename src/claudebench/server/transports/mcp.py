@@ -13,24 +13,24 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench import __version__
+from claudebench.agents.domains.sessions.worker_tools import shorten_tool
+from claudebench.base.identity import TASK_TOOLS
 from claudebench.core.rpc import envelope
 from claudebench.core.rpc.context import Caller
 from claudebench.core.rpc.task_scope import require_attempt
 from claudebench.core.rpc.tool_schema import input_schema
 from claudebench.core.rpc.validation import find_issues, format_issue
 from claudebench.core.telemetry.tracing import record_error
-from claudebench.domains.sessions.worker_tools import shorten_tool
 from claudebench.errors import ClaudeBenchError, InvalidParams, Unauthorized, UnknownCommand
-from claudebench.identity import TASK_TOOLS
 from claudebench.server.transports.headers import read_clues, read_metadata, read_worker_task
 from claudebench.server.transports.http import HttpResponse, encode_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from claudebench.agents.adapter import SessionClues
+    from claudebench.agents.domains.sessions.store import Session
+    from claudebench.agents.protocol.adapter import SessionClues
     from claudebench.core.rpc.command import CommandSpec
-    from claudebench.domains.sessions.store import Session
     from claudebench.server.transports.access_policy import CallerAccess, GrantAccess
 
 Json = dict[str, Any]

@@ -30,10 +30,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 
+from claudebench.core.log.masked_copies import mask_event
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.rpc import envelope
 from claudebench.errors import ClaudeBenchError, InvalidRequest, ParseError
-from claudebench.guard.secrets.copies import mask_event
 from claudebench.server.transports.http import encode_json
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from time import monotonic
 
-from claudebench.machine.peer_user import find_peer_inode
-from claudebench.machine.sandboxes import IS_LINUX, find_outside_sockets, is_sandbox_running
+from claudebench.base.machine.peer_user import find_peer_inode
+from claudebench.base.machine.sandboxes import IS_LINUX, find_outside_sockets, is_sandbox_running
 
 AFTER_SANDBOX_S = 10.0  # the kernel closes some sockets shortly after their process has ended
 

@@ -14,10 +14,10 @@ import re
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
+from claudebench.core.log.masked_copies import mask_event
 from claudebench.core.log.position import POSITION_PATTERN
 from claudebench.core.log.type_filter import compile_filter
 from claudebench.errors import InvalidParams, nearest
-from claudebench.guard.secrets.copies import mask_event
 from claudebench.server.transports.http import encode_json
 from claudebench.server.transports.messages import Gap, Lagged
 from claudebench.server.transports.streams import ResponseStream

@@ -1,1 +1,1 @@
-"""Clients for forges: the sites that host a repository with its issues and pull requests."""
+"""Issues and pull requests on a forge: a site that hosts a repository, such as GitHub or Gitea."""

@@ -18,7 +18,8 @@ import msgspec
 
 from claudebench.errors import Stale
 from claudebench.work.commit_message import without_task_trailer
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
+from claudebench.work.git.merging.three_way import find_markers
 from claudebench.work.merge_queue.history import SeriesCommit, read_merged_revisions
 from claudebench.work.merge_queue.plan import CheckedSeries
 from claudebench.work.merge_queue.queue import NewRevision, RevisionsRefused
@@ -26,7 +27,6 @@ from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import PushNeedsScope, PushRefused, SeriesBlocked
 from claudebench.work.merge_queue.replay import ReplayStep
 from claudebench.work.merge_queue.risks.rules import is_ci_file
-from claudebench.work.merging.three_way import find_markers
 from claudebench.work.model import CheckResult, TaskStage, list_names
 from claudebench.work.worktrees.check import CheckAborted
 

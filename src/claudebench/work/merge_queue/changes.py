@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.merge_queue.diffs import READ_BYTES_MAX, FileDiff, read_diff
+from claudebench.client.worker.job import to_utf8
+from claudebench.work.git.diffs import READ_BYTES_MAX, FileDiff, read_diff
 from claudebench.work.merge_queue.generated_files import find_generated
 from claudebench.work.merge_queue.risks.rules import LOCK_FILE
 from claudebench.work.merge_queue.risks.search import describe_risks, find_risks
@@ -20,13 +21,12 @@ from claudebench.work.model import (
     FileChange,
     fit,
 )
-from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.machine.project import Project
-    from claudebench.work.git import Git
+    from claudebench.base.machine.project import Project
+    from claudebench.work.git.command import Git
 
 LONG_PATCH_LENGTH = 10_000
 CUT_PATCH_LENGTH = 20_000  # of the changed lines that remain

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from claudebench.machine.project import load_sandbox_settings
+from claudebench.base.machine.project import load_sandbox_settings
 from claudebench.work.merge_queue.local_notes import LocalNotes
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import CheckResult, fit
-from claudebench.work.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 
 if TYPE_CHECKING:
     from asyncio import Future

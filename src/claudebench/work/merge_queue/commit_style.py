@@ -6,10 +6,10 @@ import re
 from typing import TYPE_CHECKING
 
 from claudebench.work.commit_message import CONVENTIONAL_SUBJECT, SUBJECT_LENGTH_MAX, CommitStyle
-from claudebench.work.merge_queue.commit_log import read_log
+from claudebench.work.git.commit_log import read_log
 
 if TYPE_CHECKING:
-    from claudebench.work.git import Git
+    from claudebench.work.git.command import Git
 
 COMMITS_READ = 1_000  # bots can make hundreds in a row
 SUBJECTS_COMPARED = 40

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.merge_queue.commit_log import creates_file
+from claudebench.work.git.commit_log import creates_file
 
 if TYPE_CHECKING:
-    from claudebench.work.merge_queue.commit_log import Patch
+    from claudebench.work.git.commit_log import Patch
 
 SHARE_MIN = 0.9  # "nearly all", as a share of the characters
 INEXACT_LENGTH_MIN = 4  # a shorter line must match exactly

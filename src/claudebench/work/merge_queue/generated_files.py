@@ -9,15 +9,15 @@ from pathlib import PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
-from claudebench.work.git import GitError
-from claudebench.work.merge_queue.diffs import ABSENT_MODE, read_blobs
+from claudebench.work.git.command import GitError
+from claudebench.work.git.diffs import ABSENT_MODE, read_blobs
 from claudebench.work.merge_queue.risks.rules import LOCK_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.git import Git
-    from claudebench.work.merge_queue.diffs import FileDiff
+    from claudebench.work.git.command import Git
+    from claudebench.work.git.diffs import FileDiff
 
 ATTRIBUTE = "linguist-generated"
 ATTRIBUTES_BYTES_MAX = 1_000_000

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import CHANGE_ID_LENGTH
 from claudebench.work.commit_message import REVISION, TASK_TRAILER
+from claudebench.work.git.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
+from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.merge_queue import old_format
-from claudebench.work.merge_queue.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
 from claudebench.work.merge_queue.refs import MergeQueuePaused
-from claudebench.work.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.work.git import Git
-    from claudebench.work.merge_queue.commit_log import Patch
+    from claudebench.work.git.command import Git
+    from claudebench.work.git.commit_log import Patch
 
 SERIES_MAX = 1000  # commits
 BRANCH_COMMITS_MAX = 20_000  # also counts the commits that are left out of the series

@@ -15,17 +15,17 @@ from collections import Counter, defaultdict
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.work.git.commit_log import read_log, read_patches, read_paths
+from claudebench.work.git.merging.three_way import merge
 from claudebench.work.merge_queue import old_format
-from claudebench.work.merge_queue.commit_log import read_log, read_patches, read_paths
 from claudebench.work.merge_queue.edited_copies import find_edited_copies
-from claudebench.work.merging.three_way import merge
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.git import Git
-    from claudebench.work.merge_queue.commit_log import LoggedCommit, Patch
-    from claudebench.work.merging.three_way import MergedTree
+    from claudebench.work.git.command import Git
+    from claudebench.work.git.commit_log import LoggedCommit, Patch
+    from claudebench.work.git.merging.three_way import MergedTree
 
 TARGET_COMMITS_MAX = 5000  # the target's latest commits, which are searched
 PREFIXES_MAX = 4  # that are replayed

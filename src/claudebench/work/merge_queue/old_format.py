@@ -17,7 +17,7 @@ from claudebench.work.change import change_id_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.work.merge_queue.commit_log import LoggedCommit
+    from claudebench.work.git.commit_log import LoggedCommit
 
 MARK = re.compile(r"^[ \t*>-]*Task-Mark: (\w+)", re.MULTILINE)  # a squash can indent the messages
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.work.merge_queue.checks import TreeChecker
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.replay import Replayer
-    from claudebench.work.merge_queue.screening import SeriesScreening
+    from claudebench.work.merge_queue.screening.series import SeriesScreening
     from claudebench.work.merge_queue.view import SeriesChange, SeriesView
     from claudebench.work.model import CheckResult
 

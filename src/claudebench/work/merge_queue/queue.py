@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from claudebench.errors import Conflict, Stale
 from claudebench.work.change import ChangeOutcome, ChangeState
 from claudebench.work.commit_message import CommitStyle, join_messages, read_summary
-from claudebench.work.git import Git
+from claudebench.work.git.command import Git
 from claudebench.work.leased_lock import hold_advisory_lock
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.checks import TreeChecker
@@ -33,10 +33,10 @@ from claudebench.work.merge_queue.plan import RebuildPlanner
 from claudebench.work.merge_queue.records import ChangeRecords
 from claudebench.work.merge_queue.refs import LandingRefs, queue_up
 from claudebench.work.merge_queue.replay import Replayer, top_of
-from claudebench.work.merge_queue.screening import SeriesScreening
+from claudebench.work.merge_queue.screening.screener import ChangeScreener
+from claudebench.work.merge_queue.screening.series import SeriesScreening
 from claudebench.work.merge_queue.view import ChangeRemoval, SeriesReader
 from claudebench.work.model import DIFF_BYTES_MAX, LANDED, CodeChange, RoundState
-from claudebench.work.screening.screener import ChangeScreener
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Sequence

@@ -12,17 +12,17 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.client.worker.job import to_utf8
 from claudebench.errors import Conflict, Stale
-from claudebench.work import lfs
 from claudebench.work.file_locks import try_to_lock
-from claudebench.work.git import Git, GitError
+from claudebench.work.git import lfs
+from claudebench.work.git.command import Git, GitError
 from claudebench.work.model import LANDED
-from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from claudebench.machine.project import Project
+    from claudebench.base.machine.project import Project
     from claudebench.work.model import CheckResult
 
 POLL_S = 0.02

@@ -8,14 +8,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.commit_message import without_task_trailer, write_message
-from claudebench.work.git import OWN_IDENTITY, GitError
+from claudebench.work.git.command import OWN_IDENTITY, GitError
+from claudebench.work.git.merging.three_way import MergedTree, cherry_pick, merge, without_paths
 from claudebench.work.merge_queue.refs import NO_PROMPTS, MergeQueuePaused
-from claudebench.work.merging.three_way import MergedTree, cherry_pick, merge, without_paths
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from claudebench.work.git import Git
+    from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.history import SeriesCommit
 
 SIGNING_S = 60  # signing that takes longer is probably waiting for a passphrase

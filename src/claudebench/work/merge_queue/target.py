@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import ClaudeBenchError, Conflict, join_names
 from claudebench.work.change import ChangeState
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.history import patch_digests
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused

@@ -13,7 +13,7 @@ from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.change import ChangeOutcome, ChangeRecord, ChangeState, saved_branch_name
-from claudebench.work.merge_queue.commit_log import read_log, read_paths
+from claudebench.work.git.commit_log import read_log, read_paths
 from claudebench.work.merge_queue.history import read_commits, read_merged_revisions, read_series
 from claudebench.work.merge_queue.merged import find_merged
 from claudebench.work.model import LANDED, REASON_BYTES_MAX, fit
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from claudebench.work.change import SeriesRecord
-    from claudebench.work.git import Git
+    from claudebench.work.git.command import Git
     from claudebench.work.merge_queue.history import SeriesCommit
     from claudebench.work.merge_queue.merged import MergedCommits
     from claudebench.work.merge_queue.records import ChangeRecords

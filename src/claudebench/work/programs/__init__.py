@@ -1,1 +1,1 @@
-"""Runs an agent or another program for a task: its arguments, processes, pauses and budgets."""
+"""Runs an agent or another program for a task: its processes, sandbox, pauses and budgets."""

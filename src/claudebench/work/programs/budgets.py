@@ -9,11 +9,11 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from claudebench.amounts import UNCOUNTED_PROGRAM, Amount
+from claudebench.base.amounts import UNCOUNTED_PROGRAM, Amount
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.client.worker.job import AskUser, Job, Paused
 from claudebench.errors import ClaudeBenchError
-from claudebench.known_agents import KNOWN_AGENTS
 from claudebench.work.programs.pool import wait_forever
-from claudebench.worker.job import AskUser, Job, Paused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import re
 
+from claudebench.client.worker.job import to_utf8
 from claudebench.work.commit_message import has_full_message, split_offer, split_reply
 from claudebench.work.model import SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, fit
-from claudebench.worker.job import to_utf8
 
 GIVES_UP = re.compile(
     r"\bI( cannot| can't| could not| couldn't|( am|'m| was) (unable|not able) to| wasn't able to) "

@@ -18,20 +18,20 @@ from dataclasses import dataclass
 from time import localtime, strftime, time
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.agent_choice import is_same_agent, parse_agent, split_agent
+from claudebench.base.agent_choice import is_same_agent, parse_agent, split_agent
+from claudebench.base.retry import doubled_s
+from claudebench.client.worker.job import Paused, to_utf8
+from claudebench.client.worker.outcome import log
 from claudebench.errors import ClaudeBenchError, join_names
-from claudebench.retry import doubled_s
 from claudebench.work.programs.program import last_line
-from claudebench.worker.job import Paused, to_utf8
-from claudebench.worker.outcome import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.worker.job import Job
+    from claudebench.client.worker.task_loop import TaskLoop
     from claudebench.work.programs.program import Ending, Program
-    from claudebench.worker.job import Job
-    from claudebench.worker.task_loop import TaskLoop
 
 TICK_S = 0.25
 PUBLISH_S = 1.0

@@ -11,7 +11,7 @@ from signal import SIGKILL
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING
 
-from claudebench.work.sandbox.bubblewrap import SandboxNotStarted, confine
+from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted, confine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

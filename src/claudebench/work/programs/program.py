@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 import msgspec
 
-from claudebench.work.programs.arguments import fill_arguments
-from claudebench.work.sandbox.policy import SandboxAccess
-from claudebench.worker.job import OutputText
+from claudebench.agents.protocol.arguments import fill_arguments
+from claudebench.client.worker.job import OutputText
+from claudebench.work.programs.sandbox.policy import SandboxAccess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from claudebench.agent_choice import AgentChoice
-    from claudebench.work.sandbox.sandbox import Sandbox
+    from claudebench.base.agent_choice import AgentChoice
+    from claudebench.work.programs.sandbox.sandbox import Sandbox
 
 
 class Assignment(NamedTuple):

@@ -13,19 +13,12 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from claudebench import trace_context
+from claudebench.agents.protocol.arguments import find_program
+from claudebench.base import trace_context
+from claudebench.base.machine.membership import find_membership
+from claudebench.base.retry import doubled_s
 from claudebench.client.address import TOKEN_FILE_VARIABLE, TOKEN_VARIABLE
-from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
-from claudebench.machine.membership import find_membership
-from claudebench.retry import doubled_s
-from claudebench.work.model import SHORT_BYTES_MAX, fit
-from claudebench.work.programs.arguments import find_program
-from claudebench.work.programs.last_message import as_question, needs_user
-from claudebench.work.programs.pool import TRY_LATER
-from claudebench.work.programs.process import run_program
-from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
-from claudebench.work.sandbox.policy import SandboxAccess
-from claudebench.worker.job import (
+from claudebench.client.worker.job import (
     OUTPUT_MAX,
     AskUser,
     FailTask,
@@ -37,7 +30,14 @@ from claudebench.worker.job import (
     SplitTask,
     to_utf8,
 )
-from claudebench.worker.outcome import log
+from claudebench.client.worker.outcome import log
+from claudebench.errors import Conflict, LimitReached, NotFound, RateLimited, Stale, TimedOut, Unavailable
+from claudebench.work.model import SHORT_BYTES_MAX, fit
+from claudebench.work.programs.last_message import as_question, needs_user
+from claudebench.work.programs.pool import TRY_LATER
+from claudebench.work.programs.process import run_program
+from claudebench.work.programs.program import Assignment, Ending, Unguarded, last_line
+from claudebench.work.programs.sandbox.policy import SandboxAccess
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from claudebench.client.async_client import AsyncClient
-    from claudebench.worker.task_loop import TaskLoop
+    from claudebench.client.worker.task_loop import TaskLoop
 
 CHECK_S = 10.0
 

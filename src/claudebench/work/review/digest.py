@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.merging.three_way import is_changelog, is_changelog_layout
+from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout
 from claudebench.work.review.diff.parser import parse_diff
 
 if TYPE_CHECKING:

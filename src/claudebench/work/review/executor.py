@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.errors import ClaudeBenchError, Conflict, RateLimited, Stale, TimedOut, Unavailable
+from claudebench.client.worker.job import to_utf8
+from claudebench.errors import TEMPORARY_ERRORS, ClaudeBenchError, Conflict, Stale
 from claudebench.work.change import ChangeRecord, ChangeState, ExecutorLease
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue import target
 from claudebench.work.merge_queue.records import RevisionClaim
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, SHORT_BYTES_MAX, excerpt_output, fit, list_names, quote_output
 from claudebench.work.review.repository import digest_from_git, read_reviewed_series
-from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
@@ -34,7 +34,6 @@ HEARTBEAT_S = 2.5
 LEASE_MS = 8_000  # how long the dashboard still counts on a killed executor
 LEAVE_WITHIN_S = 1.0
 EVENT_TYPES = ("change.merge_requested", "change.dropped", "change.landed")
-TEMPORARY_ERRORS = (RateLimited, Stale, TimedOut, Unavailable)
 FAILURES = (ClaudeBenchError, GitError, MergeQueuePaused, OSError)
 
 

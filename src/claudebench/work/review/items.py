@@ -15,13 +15,13 @@ from msgspec import UNSET, Meta, UnsetType
 
 from claudebench.errors import count_noun
 from claudebench.work.change import ONLY_LINE_COMMENTS, ChangeRecord, ChangeState, describe_progress
-from claudebench.work.issues.model import ISSUE_LABEL, IssueRecord
-from claudebench.work.issues.records import find_issues
+from claudebench.work.forge.issues.model import ISSUE_LABEL, IssueRecord
+from claudebench.work.forge.issues.records import find_issues
+from claudebench.work.forge.links import ForgeLink, link_issue, link_pull_request
+from claudebench.work.merge_queue.pull_branch.model import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import LANDED, TAKEN_OVER, CheckResult, CodeChange, FileChange
-from claudebench.work.pull_requests.model import PULL_BRANCH_PREFIX, PullRequestRecord, is_pull_series
-from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.diff.parser import parse_diff
-from claudebench.work.review.forge_links import ForgeLink, link_issue, link_pull_request
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

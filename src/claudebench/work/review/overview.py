@@ -12,19 +12,20 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from claudebench.client.worker.job import to_utf8
 from claudebench.errors import NotFound
 from claudebench.work.change import ChangeRecord, change_id_of
-from claudebench.work.git import GitError
+from claudebench.work.forge.links import describe_unattended
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.merge_queue.refs import LOCAL_LANDED_REF
 from claudebench.work.merge_queue.target import digest_changes
 from claudebench.work.merge_queue.view import SeriesChange
 from claudebench.work.model import DIFF_BYTES_MAX
 from claudebench.work.programs.budgets import TASKS_MAX
-from claudebench.work.pull_requests.records import PullRequestRecords
 from claudebench.work.review.diff.interdiff import interdiff
-from claudebench.work.review.forge_links import describe_unattended
 from claudebench.work.review.items import STATUSES, ReviewItem, add_forge_records, read_item
 from claudebench.work.review.repository import (
     NamedChange,
@@ -34,7 +35,6 @@ from claudebench.work.review.repository import (
     list_open_records,
     list_tasks,
 )
-from claudebench.worker.job import to_utf8
 
 if TYPE_CHECKING:
     from claudebench.client.client import Client
@@ -215,7 +215,7 @@ async def _load_worktree_branch(queue: MergeQueue, item: ReviewItem) -> None:
 
 async def _load_stopped_work(queue: MergeQueue, item: ReviewItem, target: str) -> None:
     """Load what a pull request would have once the user allows it. The stored diff is masked, or withheld."""
-    from claudebench.work.pull_requests.branches import find_remote  # noqa: PLC0415 - only with a forge
+    from claudebench.work.forge.pulls.branches import find_remote  # noqa: PLC0415 - only with a forge
 
     with suppress(GitError, ValueError):  # another clone has the work, or its branch name has a null byte
         remote = await find_remote(queue.git, queue.project)

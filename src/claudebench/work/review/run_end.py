@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from claudebench.base.identity import member_of
+from claudebench.client.worker.open_tasks import read_open_tasks
 from claudebench.errors import ClaudeBenchError
-from claudebench.identity import member_of
+from claudebench.work.forge.links import link_pull_request
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.model import TAKEN_OVER
-from claudebench.work.pull_requests.records import PullRequestRecords
-from claudebench.work.review.forge_links import link_pull_request
 from claudebench.work.review.waiting import ChangeGroup, MissingAgentQueue, RunSummary, count_waiting
-from claudebench.worker.open_tasks import read_open_tasks
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from claudebench.client.async_client import AsyncClient
-    from claudebench.work.pull_requests.model import PullRequestRecord
-    from claudebench.worker.job import Job
-    from claudebench.worker.task_loop import TaskLoop
+    from claudebench.client.worker.job import Job
+    from claudebench.client.worker.task_loop import TaskLoop
+    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
 
 POLL_S = 2.0
 EXPECTING_POLL_S = 10.0  # finding out whether a task is expected reads the whole backlog

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from claudebench.agent_choice import split_agent
+from claudebench.base.agent_choice import split_agent
 from claudebench.errors import count_noun, join_names
 
 if TYPE_CHECKING:

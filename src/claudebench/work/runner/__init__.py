@@ -1,1 +1,1 @@
-"""Takes a task from its claim to a landed change."""
+"""The worker of `claudebench work`: takes each task from its claim to a landed change."""

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.agent_choice import is_same_agent, split_agent
-from claudebench.identity import OWNER, member_of
+from claudebench.agents.protocol.instructions import last_number
+from claudebench.base.agent_choice import is_same_agent, split_agent
+from claudebench.base.identity import OWNER, member_of
+from claudebench.client.worker.job import AskUser, FailTask, Paused
 from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
     find_message,
@@ -20,26 +22,24 @@ from claudebench.work.commit_message import (
     without_chat,
     without_task_trailer,
 )
-from claudebench.work.git import OWN_IDENTITY
-from claudebench.work.instructions import last_number
-from claudebench.work.merge_queue.commit_log import read_log
+from claudebench.work.git.command import OWN_IDENTITY
+from claudebench.work.git.commit_log import read_log
+from claudebench.work.merge_queue.pull_branch.model import is_pull_series
 from claudebench.work.model import LANDED, SHORT_BYTES_MAX, SUMMARY_BYTES_MAX, RoundPhase, TaskStage, fit
 from claudebench.work.programs.pool import wait_forever
 from claudebench.work.programs.program import Assignment, Unguarded
 from claudebench.work.programs.runner import TaskInterrupted
-from claudebench.work.prompts import IN_PULL_REQUEST, describe_check, write_prompt
-from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.changed_files import reporting_changed_files
+from claudebench.work.runner.prompts import IN_PULL_REQUEST, describe_check, write_prompt
 from claudebench.work.runner.screening import describe_unfinished
-from claudebench.worker.job import AskUser, FailTask, Paused
 
 if TYPE_CHECKING:
+    from claudebench.client.worker.job import Job
     from claudebench.work.model import RoundState
     from claudebench.work.programs.program import Ending, Program
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.attempt import CodingAttempt
     from claudebench.work.worktrees.worktrees import Worktree
-    from claudebench.worker.job import Job
 
 PREREQUISITES_MAX = 100
 CODE_BYTES = 4

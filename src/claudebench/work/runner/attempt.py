@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from claudebench.identity import member_of
+from claudebench.base.identity import member_of
 from claudebench.work.change import ChangeRecord
 from claudebench.work.merge_queue.changes import describe_change
 
 if TYPE_CHECKING:
+    from claudebench.client.worker.job import Job
     from claudebench.work.change import ChangeState
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.slots import AgentSlots
     from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
-    from claudebench.worker.job import Job
 
 
 class TaskReporter(Protocol):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from claudebench.errors import ClaudeBenchError
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
 from claudebench.work.model import TaskFiles, fit
 from claudebench.work.programs.runner import TaskInterrupted
 

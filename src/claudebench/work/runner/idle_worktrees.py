@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 from claudebench.errors import ClaudeBenchError, NotFound
-from claudebench.work.git import GitError
+from claudebench.work.git.command import GitError
 from claudebench.work.model import is_taken_over
 
 if TYPE_CHECKING:

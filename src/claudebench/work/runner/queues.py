@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from claudebench.errors import ClaudeBenchError
 from claudebench.work.merge_queue.batches import BatchLander
 from claudebench.work.merge_queue.plan import CheckedSeries
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 from claudebench.work.programs.runner import TaskInterrupted
-from claudebench.work.pull_requests.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
 
+    from claudebench.work.forge.pulls.branches import PullRequestBranches
     from claudebench.work.merge_queue.checks import CheckedCommit
+    from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.merge_queue.records import ServerCall
-    from claudebench.work.pull_requests.branches import PullRequestBranches
-    from claudebench.work.pull_requests.model import PullRequestRecord
     from claudebench.work.worktrees.worktrees import Worktrees
 
 
@@ -60,7 +60,7 @@ class SeriesQueues:
     @cached_property
     def branches(self) -> PullRequestBranches:
         """The branches of the pull requests."""
-        from claudebench.work.pull_requests.branches import PullRequestBranches  # noqa: PLC0415 - only with a forge
+        from claudebench.work.forge.pulls.branches import PullRequestBranches  # noqa: PLC0415 - only with a forge
 
         return PullRequestBranches(self._worktrees, self.landed.client, self.landed.reporter, self.landed.call)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
+from claudebench.client.worker.job import AskUser, FailTask
 from claudebench.work.change import ChangeState
 from claudebench.work.commit_message import (
     add_closing_line,
@@ -22,20 +23,20 @@ from claudebench.work.commit_message import (
     without_task_trailer,
     write_message,
 )
-from claudebench.work.git import GitError
-from claudebench.work.issues.closing import find_closing_line, list_closable
-from claudebench.work.issues.model import ISSUE_LABEL
-from claudebench.work.issues.records import find_issue
+from claudebench.work.forge.issues.closing import find_closing_line, list_closable
+from claudebench.work.forge.issues.model import ISSUE_LABEL
+from claudebench.work.forge.issues.records import find_issue
+from claudebench.work.forge.markdown import keep_issues_open, without_local_paths
+from claudebench.work.git.command import GitError
 from claudebench.work.merge_queue.batches import LandingVerdict, RepairHold, RevisionSubmission
+from claudebench.work.merge_queue.pull_branch.model import is_pull_series
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import REASON_BYTES_MAX, Revision, RoundPhase, TaskStage, fit, list_names
 from claudebench.work.programs.program import last_line
 from claudebench.work.programs.runner import ProgramOutput, TaskInterrupted
-from claudebench.work.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
-from claudebench.work.pull_requests.markdown import keep_issues_open, without_local_paths
-from claudebench.work.pull_requests.model import is_pull_series
 from claudebench.work.runner.agent_runs import list_prerequisites, run_agent
 from claudebench.work.runner.earlier_work import exclude_old_work, read_evicted
+from claudebench.work.runner.prompts import describe_conflict, describe_failure, describe_hook_failure, describe_refusal
 from claudebench.work.runner.repair_turns import THE_CHECK, take_repair_turn
 from claudebench.work.runner.screening import (
     CI_INSTRUCTIONS,
@@ -48,7 +49,6 @@ from claudebench.work.runner.screening import (
 )
 from claudebench.work.runner.user_work import describe_return
 from claudebench.work.worktrees.hooks.staged_commit import CommitHookBroken, CommitRefused
-from claudebench.worker.job import AskUser, FailTask
 
 if TYPE_CHECKING:
     from claudebench.work.merge_queue.history import SeriesCommit

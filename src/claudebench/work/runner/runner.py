@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from claudebench.retry import doubled_s
+from claudebench.base.retry import doubled_s
+from claudebench.client.worker.job import AskUser, Paused, SplitTask
 from claudebench.work.change import ChangeRecord, ChangeState, change_id_of
-from claudebench.work.git import GitError
-from claudebench.work.issues.model import PUSH_BLOCKED
+from claudebench.work.forge.issues.model import PUSH_BLOCKED
+from claudebench.work.git.command import GitError
+from claudebench.work.merge_queue.pull_branch.model import branch_of, is_pull_series
 from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesBlocked, SeriesEnded
 from claudebench.work.model import LANDED, CodeChange, TaskStage, is_taken_over, list_names, quote_output
 from claudebench.work.programs.runner import PARTS_COMPLETED, ProgramNotStarted, ProgramOutput, TaskInterrupted
-from claudebench.work.pull_requests.model import branch_of, is_pull_series
 from claudebench.work.runner.attempt import CodingAttempt
 from claudebench.work.runner.earlier_work import inherit_conversation
 from claudebench.work.runner.queues import SeriesQueues
@@ -26,15 +27,14 @@ from claudebench.work.runner.slots import AgentSlots
 from claudebench.work.runner.user_work import returning_to_user
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.hooks.commit_hooks import CommitHooks
-from claudebench.worker.job import AskUser, Paused, SplitTask
 
 if TYPE_CHECKING:
+    from claudebench.client.worker.job import Job
     from claudebench.work.merge_queue.batches import BatchLander
     from claudebench.work.merge_queue.queue import MergeQueue
     from claudebench.work.programs.runner import ProgramRunner
     from claudebench.work.runner.attempt import TaskReporter
     from claudebench.work.worktrees.worktrees import Worktree, Worktrees
-    from claudebench.worker.job import Job
 
 REPAIR_CHECK_FIRST_S = 10.0  # the time between two checks of a paused merge queue, which doubles each time
 REPAIR_CHECK_MAX_S = 600.0

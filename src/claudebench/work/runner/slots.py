@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.worker.task_loop import TaskLoop
+    from claudebench.client.worker.task_loop import TaskLoop
 
 
 class AgentSlots:

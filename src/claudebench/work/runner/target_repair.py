@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
+from claudebench.base.identity import SANDBOX_ROLE
+from claudebench.client.worker.job import FailTask, ReleaseTask
 from claudebench.errors import Conflict
-from claudebench.identity import SANDBOX_ROLE
-from claudebench.work.pull_requests.records import PullRequestRecords
-from claudebench.worker.job import FailTask, ReleaseTask
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
+    from claudebench.client.worker.job import Job
+    from claudebench.client.worker.task_loop import TaskLoop
     from claudebench.work.merge_queue.plan import TargetFails
     from claudebench.work.runner.runner import MergeQueueRunner
-    from claudebench.worker.job import Job
-    from claudebench.worker.task_loop import TaskLoop
 
 LABEL = "repair-target"
 DESCRIPTION = """\

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from claudebench.client.worker.job import AskUser, FailTask
 from claudebench.work.model import SHORT_BYTES_MAX, TAKEN_OVER, excerpt_output, fit, list_names, quote_output
-from claudebench.worker.job import AskUser, FailTask
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

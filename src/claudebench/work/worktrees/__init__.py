@@ -1,1 +1,1 @@
-"""Git worktrees for tasks and for the check, and the setup and check commands that run in them."""
+"""Git worktrees for tasks and for the check, and the setup, check and commit hooks that run in them."""

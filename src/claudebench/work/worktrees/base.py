@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.work.merging.three_way import cherry_pick, merge
+from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.machine.project import Project
-    from claudebench.work.git import Git
+    from claudebench.base.machine.project import Project
+    from claudebench.work.git.command import Git
 
 FORMER_TIPS_MAX = 2_000
 UPSTREAMS_MAX = 8

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote_to_bytes
 
-from claudebench.work.files import erase
+from claudebench.base.machine.files import erase
 
 if TYPE_CHECKING:
     from claudebench.work.model import CheckResult

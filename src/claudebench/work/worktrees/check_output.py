@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.files import open_regular
+from claudebench.base.machine.files import open_regular
 from claudebench.work.worktrees.directory import RECORDS
 
 if TYPE_CHECKING:

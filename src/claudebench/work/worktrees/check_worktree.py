@@ -6,8 +6,8 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from claudebench.work.files import erase
-from claudebench.work.git import GitError
+from claudebench.base.machine.files import erase
+from claudebench.work.git.command import GitError
 from claudebench.work.model import CheckResult
 from claudebench.work.worktrees.build_caches import BuildCaches
 from claudebench.work.worktrees.check import CheckAborted, SetupFailed

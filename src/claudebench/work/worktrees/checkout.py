@@ -11,7 +11,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from claudebench.errors import SettingsError
-from claudebench.work.git import Git, GitError, environment
+from claudebench.work.git.command import Git, GitError, environment
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`
 INCLUDE_FILE = ".worktreeinclude"

@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from claudebench.work.eraser import discard
-from claudebench.work.files import erase, read_small
-from claudebench.work.git import Git
+from claudebench.base.machine.files import erase, read_small
+from claudebench.work.git.command import Git
 from claudebench.work.model import CheckResult, RoundPhase, RoundState
-from claudebench.work.sandbox.git_view import GitView
-from claudebench.work.sandbox.sandbox import Sandbox, sandbox_folder
-from claudebench.work.sandbox.sanitising import WorktreeSanitiser
+from claudebench.work.programs.eraser import discard
+from claudebench.work.programs.sandbox.git_view import GitView
+from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder
+from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
 from claudebench.work.worktrees.check import SetupFailed, run_shell
 from claudebench.work.worktrees.checkout import BYTECODE
 from claudebench.work.worktrees.private_settings import private_settings
@@ -39,8 +39,8 @@ from claudebench.work.worktrees.tool_settings import isolate_tools
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from claudebench.machine.project import Project
-    from claudebench.work.sandbox.policy import Mount
+    from claudebench.base.machine.project import Project
+    from claudebench.work.programs.sandbox.policy import Mount
     from claudebench.work.worktrees.checkout import Checkout
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch

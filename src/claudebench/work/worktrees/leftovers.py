@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from claudebench.work.eraser import discard
-from claudebench.work.sandbox.sandbox import sandbox_folder
+from claudebench.work.programs.eraser import discard
+from claudebench.work.programs.sandbox.sandbox import sandbox_folder
 from claudebench.work.worktrees.check_output import read_check_output
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import shutil
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from claudebench.machine.repository import PRIVATE_SETTINGS
+from claudebench.base.machine.repository import PRIVATE_SETTINGS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

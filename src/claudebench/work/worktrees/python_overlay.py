@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from claudebench.work.files import erase
+from claudebench.base.machine.files import erase
 
 PYTHON = re.compile(r"python[\d.]*")
 PYTHON_SCRIPT = re.compile(rb"#!(/bin/sh\n'''exec' )?[^\n]*/python")  # the longer form is for paths with spaces

@@ -9,17 +9,17 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.machine.project import projects_file
-from claudebench.machine.spelling import stored_path
+from claudebench.base.machine.project import projects_file
+from claudebench.base.machine.spelling import stored_path
 from claudebench.work.model import list_names
-from claudebench.work.sandbox.registry_settings import list_files_with_credentials
-from claudebench.work.sandbox.user_paths import REPLACED_FOLDERS, list_private_folders
-from claudebench.work.sandbox.variables import list_withheld
+from claudebench.work.programs.sandbox.registry_settings import list_files_with_credentials
+from claudebench.work.programs.sandbox.user_paths import REPLACED_FOLDERS, list_private_folders
+from claudebench.work.programs.sandbox.variables import list_withheld
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.machine.project import Project
+    from claudebench.base.machine.project import Project
     from claudebench.work.model import CheckResult
     from claudebench.work.worktrees.directory import WorktreeDirectory
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from claudebench.work.files import erase
+from claudebench.base.machine.files import erase
 from claudebench.work.model import CHECK_BYTES_MAX, NAMES_SHOWN, fit, list_names
 from claudebench.work.worktrees.directory import MANIFESTS
 

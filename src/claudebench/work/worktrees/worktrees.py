@@ -21,14 +21,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
+from claudebench.base.machine.files import erase, exists_inside, read_small
+from claudebench.client.worker.job import FailTask
 from claudebench.work.change import change_id_of
-from claudebench.work.eraser import is_eraser_behind, start_eraser
 from claudebench.work.file_locks import try_to_lock
-from claudebench.work.files import erase, exists_inside, read_small
-from claudebench.work.git import GitError
-from claudebench.work.merging.three_way import cherry_pick, merge
+from claudebench.work.git.command import GitError
+from claudebench.work.git.merging.three_way import cherry_pick, merge
 from claudebench.work.model import LANDED, CheckResult, RoundState, Snapshot
-from claudebench.work.sandbox.caches import SandboxCaches
+from claudebench.work.programs.eraser import is_eraser_behind, start_eraser
+from claudebench.work.programs.sandbox.caches import SandboxCaches
 from claudebench.work.worktrees.base import choose_base, find_upstreams
 from claudebench.work.worktrees.check import SetupFailed, reserve_port
 from claudebench.work.worktrees.check_output import read_check_output
@@ -45,12 +46,11 @@ from claudebench.work.worktrees.directory import (
 )
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint
 from claudebench.work.worktrees.leftovers import find_leftovers, trim
-from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 
-    from claudebench.machine.project import Project
+    from claudebench.base.machine.project import Project
     from claudebench.work.worktrees.checkout import Checkout
 
 LOCK_CHECK_S = 0.1

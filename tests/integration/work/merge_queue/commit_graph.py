@@ -9,7 +9,7 @@ from dulwich.objects import Blob, Commit, Tree
 from dulwich.repo import Repo
 from tests.support.git import git
 
-from claudebench.work.git import Git
+from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.history import BranchContent, SeriesCommit, read_commits, read_series
 
 if TYPE_CHECKING:

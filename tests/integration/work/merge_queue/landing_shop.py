@@ -21,7 +21,7 @@ from dulwich.objects import Blob, Commit, Tree
 from dulwich.repo import Repo
 from tests.integration.repositories import git
 
-from claudebench.machine.project import Project
+from claudebench.base.machine.project import Project
 from claudebench.testing.conditions import eventually
 from claudebench.work.change import ChangeRecord, ChangeState
 from claudebench.work.commit_message import mark_follow_up, write_message

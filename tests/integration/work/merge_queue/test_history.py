@@ -10,7 +10,8 @@ from tests.support.git import git
 from tests.support.tables import for_each_row
 
 from claudebench.work.commit_message import default_message, read_summary, write_message
-from claudebench.work.merge_queue import commit_log, history
+from claudebench.work.git import commit_log
+from claudebench.work.merge_queue import history
 from claudebench.work.merge_queue.history import (
     patch_digests,
     read_commits,

@@ -11,8 +11,8 @@ import pytest
 from tests.integration.repositories import commit_files
 from tests.integration.work.merge_queue.landing_shop import Crash, Shop, edited, open_shop, write_script
 
+from claudebench.base.machine.project import Project
 from claudebench.errors import Stale
-from claudebench.machine.project import Project
 from claudebench.work.commit_message import default_message, write_message
 from claudebench.work.merge_queue.batches import BatchLander
 from claudebench.work.merge_queue.queue import MergeQueue

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.work.merge_queue.commit_graph import CommitGraph, changelog, code
 from tests.support.tables import for_each_row
 
-from claudebench.work.git import Git
+from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.history import read_commits
 from claudebench.work.merge_queue.merged import find_merged
 

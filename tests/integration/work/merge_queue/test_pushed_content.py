@@ -9,7 +9,7 @@ import pytest
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.merge_queue.landing_shop import Shop, Team, write_script
 
-from claudebench.work.lfs import object_path
+from claudebench.work.git.lfs import object_path
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.model import LANDED
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from tests.integration.repositories import commit_files, git, scratch_repository
 
-from claudebench.work.git import Git
-from claudebench.work.merging.three_way import MergedTree, cherry_pick, merge, without_paths
+from claudebench.work.git.command import Git
+from claudebench.work.git.merging.three_way import MergedTree, cherry_pick, merge, without_paths
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -56,7 +56,7 @@ async def test_union_files_are_lists(tmp_path: Path) -> None:
 
 async def test_a_huge_changelog_is_left_to_git(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A partly read file is never written back."""
-    monkeypatch.setattr("claudebench.work.merging.three_way.LIST_BYTES_MAX", 25)
+    monkeypatch.setattr("claudebench.work.git.merging.three_way.LIST_BYTES_MAX", 25)
     shop = scratch_repository(tmp_path / "shop")
 
     assert (await merge_files(shop, ["NEWS"], "- x\n", "- x\n- a\n", "- x\n- b\n")).conflicts == ["NEWS"]

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents.unattended import AgentProgram
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
-from claudebench.work.run import WorkerPlan, run_worker
+from claudebench.work.presets.unattended import AgentProgram
+from claudebench.work.runner.worker import WorkerPlan, run_worker
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient, Server
@@ -28,9 +28,9 @@ esac
 @pytest.fixture(autouse=True)
 def _without_guard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(AgentProgram, "require_guard", lambda *_: None)
-    monkeypatch.setattr("claudebench.work.run.show_log", lambda: None)
-    monkeypatch.setattr("claudebench.work.run.log.setLevel", lambda _: None)
-    monkeypatch.setattr("claudebench.worker.task_loop.WAIT_UNTIL_EMPTY_MS", 20)
+    monkeypatch.setattr("claudebench.work.runner.worker.show_log", lambda: None)
+    monkeypatch.setattr("claudebench.work.runner.worker.log.setLevel", lambda _: None)
+    monkeypatch.setattr("claudebench.client.worker.task_loop.WAIT_UNTIL_EMPTY_MS", 20)
 
 
 async def work(server: Server, client: RawClient, models: list[str], choices: list[str]) -> Any:

@@ -14,15 +14,15 @@ import pytest_asyncio
 from tests.integration.command_line import run_command
 
 from claudebench.client.async_client import AsyncClient
+from claudebench.client.worker import task_loop
+from claudebench.client.worker.job import FailTask, Job, Paused
+from claudebench.client.worker.open_tasks import expects_task
+from claudebench.client.worker.task_loop import TaskLoop
 from claudebench.errors import Unavailable
 from claudebench.testing import eventually
 from claudebench.work.programs import pool
 from claudebench.work.programs.pool import ProgramPool
 from claudebench.work.programs.program import Ending, Program
-from claudebench.worker import task_loop
-from claudebench.worker.job import FailTask, Job, Paused
-from claudebench.worker.open_tasks import expects_task
-from claudebench.worker.task_loop import TaskLoop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
+from claudebench.base.machine.project import load
 from claudebench.cli.screen.worker_display import WorkerDisplay
 from claudebench.client.async_client import AsyncClient
-from claudebench.machine.project import load
 from claudebench.work.programs.program import Program
-from claudebench.work.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
-from claudebench.work.project.dialogue import NextStep
-from claudebench.work.run import WorkerPlan, run_worker
+from claudebench.work.runner.project.choice import ProjectChoice, ProjectChooser, ProjectOptions
+from claudebench.work.runner.project.dialogue import NextStep
+from claudebench.work.runner.worker import WorkerPlan, run_worker
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

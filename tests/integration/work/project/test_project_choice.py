@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.integration.repositories import commit_files, git
 
+from claudebench.base.machine.project import Project, load, remember
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project, load, remember
 from claudebench.work.programs.program import Program
-from claudebench.work.project.folder_lock import hold_project_folder
+from claudebench.work.runner.project.folder_lock import hold_project_folder
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog
@@ -194,7 +194,7 @@ async def test_a_proposal_is_explained(user: ScriptedUser) -> None:
 
 async def test_the_agent_has_a_time_limit(user: ScriptedUser, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is stopped, and a committed answer is not taken for its own."""
-    monkeypatch.setattr("claudebench.work.project.agent_help.TIME_LIMIT_S", 0.1)
+    monkeypatch.setattr("claudebench.work.runner.project.agent_help.TIME_LIMIT_S", 0.1)
     commit_files(user.backlog.shop, {"proposed-commands.json": '{"check": "true"}'})
     user.program = Program(["sleep", "600"])
     with pytest.raises(EOFError):

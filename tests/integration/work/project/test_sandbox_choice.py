@@ -10,10 +10,17 @@ import pytest
 from tests.integration.repositories import commit_files, git
 from tests.support.sandbox import needs_sandbox
 
+from claudebench.base.machine.project import (
+    Project,
+    load,
+    load_sandbox_settings,
+    projects_file,
+    remember,
+    remember_sandbox,
+)
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project, load, load_sandbox_settings, projects_file, remember, remember_sandbox
-from claudebench.work.project.sandbox_choice import choose_sandbox, is_sandbox_chosen
-from claudebench.work.sandbox.remedies import advise_on_namespaces
+from claudebench.work.programs.sandbox.remedies import advise_on_namespaces
+from claudebench.work.runner.project.sandbox_choice import choose_sandbox, is_sandbox_chosen
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
-from claudebench.machine.project import Project
-from claudebench.work.git import Git
+from claudebench.base.machine.project import Project
+from claudebench.work.git.command import Git
 from claudebench.work.merge_queue.changes import describe_change
 from claudebench.work.review.diff.interdiff import interdiff
 from claudebench.work.review.diff.model import SIGNS, PatchFile, PatchLine

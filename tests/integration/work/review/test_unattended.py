@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from tests.support.pages import read_page
 from tests.support.sample_pull_requests import SHOP, add_pull_request
 
-from claudebench.work.pull_requests.records import PullRequestRecords
-from claudebench.work.review.forge_links import describe_unattended, forge_lock_name
+from claudebench.work.forge.links import describe_unattended, forge_lock_name
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from tests.integration.work.backlog import Backlog

@@ -15,20 +15,20 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 from tests.support.sandbox import needs_sandbox
 
+from claudebench.base.machine.files import erase
+from claudebench.base.machine.project import Project, remember_sandbox
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project, remember_sandbox
 from claudebench.testing import eventually
-from claudebench.work.files import erase
-from claudebench.work.git import Git, GitError
+from claudebench.work.git.command import Git, GitError
 from claudebench.work.merge_queue.checks import TreeChecker
 from claudebench.work.merge_queue.refs import MergeQueuePaused
 from claudebench.work.merge_queue.replay import Replayer
-from claudebench.work.sandbox import bubblewrap, caches, ports, user_paths
-from claudebench.work.sandbox.entry import LANDLOCK_CREATE_RULESET
-from claudebench.work.sandbox.policy import Mount
-from claudebench.work.sandbox.sanitising import WorktreeSanitiser
-from claudebench.work.sandbox.server_check import require_closed_server
-from claudebench.work.sandbox.user_paths import read_user_mounts
+from claudebench.work.programs.sandbox import bubblewrap, caches, ports, user_paths
+from claudebench.work.programs.sandbox.entry import LANDLOCK_CREATE_RULESET
+from claudebench.work.programs.sandbox.policy import Mount
+from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
+from claudebench.work.programs.sandbox.server_check import require_closed_server
+from claudebench.work.programs.sandbox.user_paths import read_user_mounts
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees
 

@@ -18,12 +18,12 @@ from tests.scripts.private_store import private_store
 from tests.support.sandbox import needs_sandbox
 from tests.support.stream_server import stream_server
 
+from claudebench.base.machine.sandboxes import register_sandbox
 from claudebench.errors import SettingsError
-from claudebench.machine.sandboxes import register_sandbox
 from claudebench.testing import serve
 from claudebench.work.programs.process import run_program
-from claudebench.work.sandbox.ports import LANDLOCK_CREATE_RULESET
-from claudebench.work.sandbox.server_check import mount_everything, require_closed_server
+from claudebench.work.programs.sandbox.ports import LANDLOCK_CREATE_RULESET
+from claudebench.work.programs.sandbox.server_check import mount_everything, require_closed_server
 
 if TYPE_CHECKING:
     from claudebench.testing import Server
@@ -66,7 +66,7 @@ async def test_only_outsiders_need_no_token(tmp_path: Path) -> None:
 
 async def test_inner_server_sees_no_sandbox() -> None:
     """For a server that a project's tests start inside the sandbox, no sandbox is running."""
-    script = "from claudebench.machine.sandboxes import is_sandbox_running; print(is_sandbox_running())"
+    script = "from claudebench.base.machine.sandboxes import is_sandbox_running; print(is_sandbox_running())"
     assert await run_python("-c", script) == "False\n"
 
 

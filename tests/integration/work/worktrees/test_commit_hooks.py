@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
-from claudebench.machine.project import Project
+from claudebench.base.machine.project import Project
 from claudebench.work.commit_message import mark_follow_up
 from claudebench.work.model import LANDED, Revision
 from claudebench.work.worktrees.checkout import open_checkout

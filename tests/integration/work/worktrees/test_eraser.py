@@ -12,7 +12,7 @@ import pytest
 from tests.integration.repositories import write_files
 
 from claudebench.testing import eventually
-from claudebench.work.eraser import BATCHES_MAX, discard, list_discarded
+from claudebench.work.programs.eraser import BATCHES_MAX, discard, list_discarded
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

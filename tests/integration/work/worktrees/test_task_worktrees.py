@@ -14,15 +14,15 @@ import pytest
 from tests.integration.command_line import run_command
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 
+from claudebench.base.machine.project import Project
+from claudebench.client.worker.job import FailTask
 from claudebench.errors import SettingsError
-from claudebench.machine.project import Project
 from claudebench.testing import eventually
 from claudebench.work.model import LANDED, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.directory import WorktreeDirectory
 from claudebench.work.worktrees.worktrees import Worktrees
-from claudebench.worker.job import FailTask
 
 if TYPE_CHECKING:
     from pathlib import Path

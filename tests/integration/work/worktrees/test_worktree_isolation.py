@@ -11,8 +11,8 @@ import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
 from tests.integration.work.worktrees.test_task_worktrees import act, changes, check_out, land
 
+from claudebench.base.machine.project import Project
 from claudebench.client.async_client import AsyncClient
-from claudebench.machine.project import Project
 from claudebench.work.runner.idle_worktrees import trimming_idle_worktrees
 from claudebench.work.worktrees.checkout import open_checkout
 from claudebench.work.worktrees.worktrees import Worktrees

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from claudebench.agents.claude_code import settings_check
+from claudebench.agents.adapters.claude_code import settings_check
+from claudebench.agents.doctor.supported import AGENTS, settings_files
 from claudebench.agents.setup.server_link import ServerLink
 from claudebench.agents.setup.settings_files import SettingsFiles
-from claudebench.agents.supported import AGENTS, settings_files
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.base.known_agents import KNOWN_AGENTS
 
 if TYPE_CHECKING:
     from claudebench.agents.setup.settings_files import SettingsChange

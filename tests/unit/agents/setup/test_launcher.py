@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.agents.checks import check_installed
+from claudebench.agents.doctor.checks import check_installed
+from claudebench.agents.doctor.supported import AGENTS
 from claudebench.agents.setup import server_link
 from claudebench.agents.setup.json_settings import is_ours
 from claudebench.agents.setup.server_link import ServerLink, check_installation
-from claudebench.agents.supported import AGENTS
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
-    from claudebench.agents.supported import Agent
+    from claudebench.agents.doctor.supported import Agent
 
 PACKAGE = server_link.PROGRAMS.parents[1]
 

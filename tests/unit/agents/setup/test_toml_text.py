@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import tomli
 
-from claudebench.agents.codex.config_text import add_entry, remove_entry
+from claudebench.agents.adapters.codex.config_text import add_entry, remove_entry
 
 ENTRY = {"command": "/a b/python", "args": ["-I", 'x"y'], "env_vars": ["A"]}
 TEXTS = (

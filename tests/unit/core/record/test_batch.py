@@ -11,16 +11,16 @@ import pytest
 from sqlalchemy import Connection, select, text, update
 from sqlalchemy.event import listen
 
+from claudebench.core.domains.instances.projection import InstanceProjection
+from claudebench.core.domains.tasks.history import read_events
+from claudebench.core.domains.tasks.output import read_record
+from claudebench.core.domains.tasks.projection import TaskProjection
+from claudebench.core.domains.tasks.tables import TASKS
 from claudebench.core.record import batch as writing
 from claudebench.core.record.batch import EventBatch, PositionConflict
 from claudebench.core.record.projection import ProjectionChunk
 from claudebench.core.record.rows import LogEntry
 from claudebench.core.record.tables import EVENT_ROWS
-from claudebench.domains.instances.projection import InstanceProjection
-from claudebench.domains.tasks.history import read_events
-from claudebench.domains.tasks.output import read_record
-from claudebench.domains.tasks.projection import TaskProjection
-from claudebench.domains.tasks.tables import TASKS
 
 if TYPE_CHECKING:
     from claudebench.core.record.database import Database

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from claudebench.core.domains.apps.runner import isolate_command
 from claudebench.core.resilience.deadline import CallDeadline
 from claudebench.core.rpc.command import handler
-from claudebench.domains.apps.runner import isolate_command
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from claudebench.core.domains.apps.runner import AppHandlerError
 from claudebench.core.resilience.centralized import QuotaRequest, decode, encode
 from claudebench.core.resilience.enforcement import KEY_MAX, PolicyEnforcer
 from claudebench.core.resilience.local import LocalStrategy
 from claudebench.core.resilience.policy import Breaker, Policy, PolicyCall, RateLimit, Retry
 from claudebench.core.resilience.resilience_service import ResilienceService
-from claudebench.domains.apps.runner import AppHandlerError
 from claudebench.errors import Conflict, RateLimited, TimedOut, Unavailable
 
 

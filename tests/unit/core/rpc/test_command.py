@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.base.identity import OPERATOR, Identity, Role
 from claudebench.core.log.event import Catalogue
 from claudebench.core.log.stream import EventLog
 from claudebench.core.patterns.label import Consistency, Pattern
@@ -18,7 +19,6 @@ from claudebench.core.rpc.dispatcher import Dispatcher, fingerprint
 from claudebench.core.rpc.envelope import Metadata
 from claudebench.core.rpc.registry import HandlerRegistry
 from claudebench.errors import Conflict, Internal, InvalidParams, Unauthorized, UnknownCommand
-from claudebench.identity import OPERATOR, Identity, Role
 from claudebench.server.app import COMMANDS
 
 if TYPE_CHECKING:

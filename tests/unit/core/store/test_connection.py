@@ -12,10 +12,10 @@ import hiredis
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.core.domains.tasks.store import GET
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
 from claudebench.core.store.script import LuaScript
-from claudebench.domains.tasks.store import GET
 from claudebench.errors import (
     ClaudeBenchError,
     Conflict,
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
 # Without functions, which `tests/scripts/test_lua_functions.py` tests on a real store.
-CLAIM, CREATE = (LuaScript("claudebench.domains.tasks", name) for name in ("claim", "create"))
+CLAIM, CREATE = (LuaScript("claudebench.core.domains.tasks", name) for name in ("claim", "create"))
 INFO = b"redis_version:7.2.4\r\nvalkey_version:9.1.2\r\n"
 HUGE = "x" * 2**20
 

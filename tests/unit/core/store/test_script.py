@@ -162,7 +162,7 @@ def test_an_unknown_part_is_an_error(load: Load) -> None:
 
 
 @pytest.mark.parametrize("part", ["transitions", "../../domains/tasks/scripts/lib/transitions"])
-@pytest.mark.parametrize("package", ["claudebench.domains.leases", "claudebench.core.log"])
+@pytest.mark.parametrize("package", ["claudebench.agents.domains.leases", "claudebench.core.log"])
 def test_a_script_cannot_use_a_part_of_another_domain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, package: str, part: str
 ) -> None:
@@ -171,7 +171,7 @@ def test_a_script_cannot_use_a_part_of_another_domain(
     for name, used in (("own", "transitions"), ("foreign", part)):
         (tmp_path / f"{name}.lua").write_text(f"-- {name}: a probe.\n-- uses  {used}\n-- Returns it.\nreturn reopen")
 
-    assert "local function reopen(" in LuaScript("claudebench.domains.tasks.schedulers", "own").text
+    assert "local function reopen(" in LuaScript("claudebench.core.domains.tasks.schedulers", "own").text
     with pytest.raises(ScriptError, match="nor among the shared parts"):
         assert LuaScript(package, "foreign").text
 

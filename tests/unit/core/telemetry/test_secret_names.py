@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.core.telemetry.secret_names import mask_url
+from claudebench.base.secrets.secret_names import mask_url
 
 
 @for_each_row(

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from claudebench.domains.activity.log_summary import EventSummary, LogSummary
-from claudebench.domains.activity.workspace_activity import SESSIONS_MAX, WorkspaceActivity, find_p99
+from claudebench.agents.domains.activity.log_summary import EventSummary, LogSummary
+from claudebench.agents.domains.activity.workspace_activity import SESSIONS_MAX, WorkspaceActivity, find_p99
 
 if TYPE_CHECKING:
-    from claudebench.domains.activity.workspace_activity import SessionSlots
+    from claudebench.agents.domains.activity.workspace_activity import SessionSlots
 
 NOW_MS = 1_800_000_000_000 - 10_000  # the begin of the last slot of an interval
 MINUTE_MS = 60_000

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.core.checkouts import FileLocation
-from claudebench.domains.approvals.coverage import CALL_MAX, Coverage, describe_call, find_coverage
+from claudebench.agents.domains.approvals.coverage import CALL_MAX, Coverage, describe_call, find_coverage
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.repository.checkouts import FileLocation
 from claudebench.errors import LimitReached
-from claudebench.guard.model import ToolCall
 
 
 def shop(path: str = "", checkout: str = "shop") -> FileLocation:

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.domains.apps.loader import LoadedApps, load_apps
-from claudebench.domains.hooks.chain import is_hook
+from claudebench.agents.domains.hooks.chain import is_hook
+from claudebench.core.domains.apps.loader import LoadedApps, load_apps
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ import re
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.core.domains.apps.lua_check import AppLuaScope, read_script
+from claudebench.core.domains.apps.store import app_key_prefix
 from claudebench.core.store.keys import Key
 from claudebench.core.store.script import LuaScript, ScriptError
-from claudebench.domains.apps.lua_check import AppLuaScope, read_script
-from claudebench.domains.apps.store import app_key_prefix
 
 GOOD = """-- probe: a valid script.
 --

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from claudebench.core.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditRow, build_rows, compute_mac
+from claudebench.core.domains.audit.keys import AuditKeys, key_id
+from claudebench.core.domains.audit.tamper_check import AuditChainVerifier, AuditFinding
 from claudebench.core.record.rows import LogEntry
-from claudebench.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditRow, build_rows, compute_mac
-from claudebench.domains.audit.keys import AuditKeys, key_id
-from claudebench.domains.audit.tamper_check import AuditChainVerifier, AuditFinding
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.unit.domains.audit.audit_chains import KEYS, TAMPERINGS, WORKSPACE, build_chain, create_keys
 
-from claudebench.domains.audit.export import AuditExporter, ExportFormat, verify_file
-from claudebench.domains.audit.hash_chain import AuditChainState, AuditHead, head_of
+from claudebench.core.domains.audit.export import AuditExporter, ExportFormat, verify_file
+from claudebench.core.domains.audit.hash_chain import AuditChainState, AuditHead, head_of
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from claudebench.domains.audit.hash_chain import AuditRow
-    from claudebench.domains.audit.keys import AuditKeys
+    from claudebench.core.domains.audit.hash_chain import AuditRow
+    from claudebench.core.domains.audit.keys import AuditKeys
 
 FORMS: tuple[ExportFormat, ...] = ("jsonl", "csv")
 

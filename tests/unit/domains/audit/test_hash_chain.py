@@ -22,7 +22,7 @@ from tests.unit.domains.audit.audit_chains import (
     find_tampering,
 )
 
-from claudebench.domains.audit.hash_chain import (
+from claudebench.core.domains.audit.hash_chain import (
     AHEAD_MAX,
     DETAIL_MAX,
     EMPTY_HEAD,
@@ -32,8 +32,8 @@ from claudebench.domains.audit.hash_chain import (
     encode_detail,
     head_of,
 )
-from claudebench.domains.audit.keys import AuditKeys, load_or_create_keys, read_keys
-from claudebench.domains.audit.tamper_check import AuditChainVerifier, AuditFinding
+from claudebench.core.domains.audit.keys import AuditKeys, load_or_create_keys, read_keys
+from claudebench.core.domains.audit.tamper_check import AuditChainVerifier, AuditFinding
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:

@@ -12,13 +12,13 @@ from sqlalchemy import delete, insert, update
 from tests.scripts.private_store import private_store
 from tests.unit.domains.audit.audit_chains import KEYS, TAMPERINGS, WORKSPACE, create_keys, event
 
+from claudebench.core.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditKeyRange
+from claudebench.core.domains.audit.keys import AuditKeys
+from claudebench.core.domains.audit.writer import SCRIPTS, AuditWriter, read_newest, read_rows
 from claudebench.core.record.database import Database, DatabaseAddress
 from claudebench.core.record.tables import AUDIT
 from claudebench.core.store import connection as store
 from claudebench.core.store.address import StoreAddress
-from claudebench.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditKeyRange
-from claudebench.domains.audit.keys import AuditKeys
-from claudebench.domains.audit.writer import SCRIPTS, AuditWriter, read_newest, read_rows
 from claudebench.errors import SettingsError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
     from tests.support.postgres import Postgres
 
-    from claudebench.domains.audit.hash_chain import AuditRow
+    from claudebench.core.domains.audit.hash_chain import AuditRow
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from time import monotonic
 from types import SimpleNamespace
 from typing import Any
 
-from claudebench.domains.coordination.locks import LockQueues
+from claudebench.core.domains.coordination.locks import LockQueues
 
 
 class WaitingCall:

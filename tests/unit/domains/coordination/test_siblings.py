@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import Raw
 
-from claudebench.domains.coordination.siblings import DATA_BYTES_MAX, SiteValue, add_value
+from claudebench.core.domains.coordination.siblings import DATA_BYTES_MAX, SiteValue, add_value
 from claudebench.errors import LimitReached
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from claudebench.domains.events.wait import EventReader, EventWaitRequest, EventWaitResult, wait
+from claudebench.core.domains.events.wait import EventReader, EventWaitRequest, EventWaitResult, wait
 from claudebench.errors import TimedOut
 
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.domains.hooks.chain import ChainLink, HookChain, declared_hook, hook
+from claudebench.agents.guard.model import ALLOW, Decision, FailMode, ToolCall
 from claudebench.core.threads import THREADS_MAX, ThreadedFunction
-from claudebench.domains.hooks.chain import ChainLink, HookChain, declared_hook, hook
-from claudebench.guard.model import ALLOW, Decision, FailMode, ToolCall
 from claudebench.testing import eventually
 
 if TYPE_CHECKING:

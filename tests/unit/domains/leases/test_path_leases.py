@@ -5,15 +5,15 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from claudebench.core.checkouts import CheckoutFinder
+from claudebench.agents.domains.leases.leases import PathLeases, RepositoryWorkspaces
+from claudebench.agents.domains.leases.model import NOT_CHECKED, TakeLeases
+from claudebench.agents.domains.leases.store import TakenLeases
+from claudebench.agents.repository.checkouts import CheckoutFinder
+from claudebench.base.identity import OWN_AGENT
 from claudebench.core.rpc.context import Change
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
-from claudebench.domains.leases.leases import PathLeases, RepositoryWorkspaces
-from claudebench.domains.leases.model import NOT_CHECKED, TakeLeases
-from claudebench.domains.leases.store import TakenLeases
 from claudebench.errors import Unavailable
-from claudebench.identity import OWN_AGENT
 
 if TYPE_CHECKING:
     import pytest
@@ -44,7 +44,7 @@ class SharedValues:
 async def test_the_last_answer_counts_for_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the store, an agent is denied because of others only if they were active in the last ten minutes."""
     now_s = 1000.0
-    monkeypatch.setattr("claudebench.domains.leases.leases.monotonic", lambda: now_s)
+    monkeypatch.setattr("claudebench.agents.domains.leases.leases.monotonic", lambda: now_s)
     repositories = RepositoryWorkspaces(SharedValues())  # type: ignore[arg-type]
     leases = PathLeases(Store(), CheckoutFinder("host"), repositories, None)  # type: ignore[arg-type]
     context: Any = SimpleNamespace(

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from claudebench.domains.schedules.timing import (
+from claudebench.core.domains.schedules.timing import (
     CronTiming,
     IntervalTiming,
     find_zone,
@@ -22,7 +22,7 @@ from claudebench.errors import InvalidParams
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.domains.schedules.timing import Timing
+    from claudebench.core.domains.schedules.timing import Timing
 
 MINUTE = 60_000
 HOUR = 3_600_000

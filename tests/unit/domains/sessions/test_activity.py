@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.domains.sessions.activity import ObservedHook, RunningCalls, describe_activity
-from claudebench.domains.sessions.store import Session
+from claudebench.agents.domains.sessions.activity import ObservedHook, RunningCalls, describe_activity
+from claudebench.agents.domains.sessions.store import Session
 
 
 def use(tool: str, decision: str = "allow", **params: Any) -> ObservedHook:

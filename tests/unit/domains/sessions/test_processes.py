@@ -8,7 +8,7 @@ import os
 import pytest
 from tests.integration.agent_sessions import agent_process
 
-from claudebench.domains.sessions.processes import Process, ProcessWatcher, find_agent, read_process
+from claudebench.agents.domains.sessions.processes import Process, ProcessWatcher, find_agent, read_process
 from claudebench.testing import eventually
 
 

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from claudebench.cli.commands.trace import format_trace
+from claudebench.core.domains.traces.model import TraceEvent, TraceSpan, TraceTree
+from claudebench.core.domains.traces.outline import outline
+from claudebench.core.domains.traces.summary import describe_slowest, find_slowest, summarise_trace
+from claudebench.core.domains.traces.time_axis import TimeAxis
 from claudebench.core.log.event import Event
-from claudebench.domains.traces.model import TraceEvent, TraceSpan, TraceTree
-from claudebench.domains.traces.outline import outline
-from claudebench.domains.traces.summary import describe_slowest, find_slowest, summarise_trace
-from claudebench.domains.traces.time_axis import TimeAxis
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 BEGIN_MS = 1_772_355_600_000

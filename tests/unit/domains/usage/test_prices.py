@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import pytest
 from genai_prices import Usage, calc_price
 
-from claudebench.domains.usage import prices
-from claudebench.domains.usage.model import ReportedRequest
-from claudebench.domains.usage.prices import Prices
+from claudebench.agents.domains.usage import prices
+from claudebench.agents.domains.usage.model import ReportedRequest
+from claudebench.agents.domains.usage.prices import Prices
+from claudebench.base.settings import load
 from claudebench.errors import SettingsError
-from claudebench.settings import load
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,8 +13,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 
-from claudebench.domains.webhooks import allowed_hosts
-from claudebench.domains.webhooks.allowed_hosts import (
+from claudebench.core.domains.webhooks import allowed_hosts
+from claudebench.core.domains.webhooks.allowed_hosts import (
     AllowedHosts,
     Resolver,
     TargetNotAllowed,

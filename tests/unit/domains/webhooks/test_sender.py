@@ -19,13 +19,19 @@ from hypothesis import strategies as st
 from tests.integration.webhook_receiver import is_signed, receiver
 from tests.support.tables import for_each_row
 
+from claudebench.core.domains.webhooks import sender as sender_module
+from claudebench.core.domains.webhooks.allowed_hosts import AllowedHosts, TargetNotAllowed
+from claudebench.core.domains.webhooks.model import StoredWebhook, WebhookSpec
+from claudebench.core.domains.webhooks.response import WebhookResponse
+from claudebench.core.domains.webhooks.sender import (
+    WebhookMessage,
+    WebhookNotSent,
+    WebhookSender,
+    new_secret,
+    sign_headers,
+)
 from claudebench.core.log.event import Event
 from claudebench.core.telemetry.timestamps import iso
-from claudebench.domains.webhooks import sender as sender_module
-from claudebench.domains.webhooks.allowed_hosts import AllowedHosts, TargetNotAllowed
-from claudebench.domains.webhooks.model import StoredWebhook, WebhookSpec
-from claudebench.domains.webhooks.response import WebhookResponse
-from claudebench.domains.webhooks.sender import WebhookMessage, WebhookNotSent, WebhookSender, new_secret, sign_headers
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

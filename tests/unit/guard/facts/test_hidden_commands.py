@@ -7,10 +7,10 @@ import shlex
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall, Verdict
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall, Verdict
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
 
 GUARD = Guard(builtin_rules())
 # Each runs the words that follow it.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.support.tables import for_each_row
 
-from claudebench.guard.facts.sql import sql_effects
-from claudebench.shell import parse
+from claudebench.agents.guard.facts.sql import sql_effects
+from claudebench.base.shell import parse
 
 CONNECT = "import psycopg2; c = psycopg2.connect('dbname=shop').cursor(); "
 

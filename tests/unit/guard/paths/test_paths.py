@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.guard.paths import path_classes
-from claudebench.guard.paths.call_paths import PARTS_MAX, PATH_CHARS_MAX, PathClassifier
-from claudebench.guard.paths.path_classes import PATH_CLASSES
+from claudebench.agents.guard.paths import path_classes
+from claudebench.agents.guard.paths.call_paths import PARTS_MAX, PATH_CHARS_MAX, PathClassifier
+from claudebench.agents.guard.paths.path_classes import PATH_CLASSES
 
 if TYPE_CHECKING:
     from pathlib import Path

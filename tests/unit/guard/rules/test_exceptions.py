@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.conditions.command_patterns import exact_patterns, matches_pattern, wider_patterns
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import RuleLayer, compose
 from claudebench.errors import SettingsError
-from claudebench.guard.conditions.command_patterns import exact_patterns, matches_pattern, wider_patterns
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import RuleLayer, compose
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

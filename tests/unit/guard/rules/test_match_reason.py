@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.guard import engine
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
-from claudebench.shell import ShellScript, parse
+from claudebench.agents.guard import engine
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import RuleLayer, builtin_rules, compose
+from claudebench.base.shell import ShellScript, parse
 
 if TYPE_CHECKING:
-    from claudebench.guard.engine import ExplainedDecision
+    from claudebench.agents.guard.engine import ExplainedDecision
 
 SHOP = "/home/dev/shop"
 

@@ -8,15 +8,15 @@ from fnmatch import fnmatchcase
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.paths.globs import Globs
+from claudebench.agents.guard.rules.rule_file import EXPRESSIONS_MAX, LIST_MAX, MARKS_MAX, parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_file
+from claudebench.agents.guard.rules.rule_set import RuleSet
+from claudebench.base.shell import parse
 from claudebench.errors import SettingsError
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.paths.globs import Globs
-from claudebench.guard.rules.rule_file import EXPRESSIONS_MAX, LIST_MAX, MARKS_MAX, parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_file
-from claudebench.guard.rules.rule_set import RuleSet
-from claudebench.shell import parse
 
 PIPES = " | ".join(["echo " + "a" * 70] * 200)
 

@@ -10,12 +10,12 @@ from typing import cast
 
 import pytest
 
-from claudebench.guard.conditions.command_conditions import conditions_of, matches_command, split_conditions
-from claudebench.guard.conditions.script_context import ScriptContext
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_index import CommandIndex
-from claudebench.guard.rules.rule_layers import builtin_file
-from claudebench.shell import ShellCommand, ShellScript, parse
+from claudebench.agents.guard.conditions.command_conditions import conditions_of, matches_command, split_conditions
+from claudebench.agents.guard.conditions.script_context import ScriptContext
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_index import CommandIndex
+from claudebench.agents.guard.rules.rule_layers import builtin_file
+from claudebench.base.shell import ShellCommand, ShellScript, parse
 
 CORPUS = tomllib.loads((Path(__file__).parents[1] / "corpus.toml").read_text(encoding="utf-8"))
 LINES = [case["line"] for cases in CORPUS.values() for case in cases][::5]

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.rules.rule_file import RuleFile, parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_loader import REPOSITORY_BYTES_MAX, RuleLoader
+from claudebench.agents.guard.rules.signature import RuleSigner
 from claudebench.errors import NotFound, SettingsError
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.rules.rule_file import RuleFile, parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_loader import REPOSITORY_BYTES_MAX, RuleLoader
-from claudebench.guard.rules.signature import RuleSigner
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -72,7 +72,7 @@ class Repository:
 
 @pytest.fixture
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
-    monkeypatch.setattr("claudebench.guard.rules.rule_loader.LOAD_WITHIN_S", 60)  # for a busy machine
+    monkeypatch.setattr("claudebench.agents.guard.rules.rule_loader.LOAD_WITHIN_S", 60)  # for a busy machine
     return Repository(tmp_path)
 
 
@@ -317,10 +317,10 @@ async def test_a_folder_that_does_not_answer_asks(repository: Repository, monkey
         return path
 
     repository.now += 10
-    monkeypatch.setattr("claudebench.guard.rules.rule_loader.os.path.realpath", realpath)
+    monkeypatch.setattr("claudebench.agents.guard.rules.rule_loader.os.path.realpath", realpath)
     try:
         with monkeypatch.context() as patch:
-            patch.setattr("claudebench.guard.rules.rule_loader.LOAD_WITHIN_S", 0.05)
+            patch.setattr("claudebench.agents.guard.rules.rule_loader.LOAD_WITHIN_S", 0.05)
             effective = await repository.loader.load(dead)
         elsewhere = await repository.loader.load(str(repository.root))
     finally:
@@ -377,7 +377,7 @@ async def test_expressions_take_linear_time(repository: Repository) -> None:
 
 async def test_the_cache_is_limited(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
     """The loader caches the rules of a limited number of folders."""
-    monkeypatch.setattr("claudebench.guard.rules.rule_loader.CACHED_FOLDERS_MAX", 10)
+    monkeypatch.setattr("claudebench.agents.guard.rules.rule_loader.CACHED_FOLDERS_MAX", 10)
     for number in range(50):
         await repository.loader.load(f"/nowhere/{number}")
 
@@ -486,7 +486,7 @@ async def test_an_unchanged_file_is_parsed_once(repository: Repository, monkeypa
         parsed.append(path)
         return parse_rule_file(text, path)
 
-    monkeypatch.setattr("claudebench.guard.rules.rule_loader.parse_rule_file", parse)
+    monkeypatch.setattr("claudebench.agents.guard.rules.rule_loader.parse_rule_file", parse)
     for text in (rule("no-make", "make"), "[[rule"):
         for _ in range(3):
             repository.write(repository.rules_file, text)

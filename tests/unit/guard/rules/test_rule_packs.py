@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from tests.support.tables import for_each_row
 
-from claudebench.guard.model import ToolCall
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_layers import pack_file, pack_names
-from claudebench.guard.rules.rule_set import RuleSet
-from claudebench.shell import parse
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_layers import pack_file, pack_names
+from claudebench.agents.guard.rules.rule_set import RuleSet
+from claudebench.base.shell import parse
 
 PACKS = {name: RuleSet(pack_file(name).rules) for name in pack_names()}
 

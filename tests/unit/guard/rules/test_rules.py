@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.conditions.command_conditions import OTHER_CONDITIONS
+from claudebench.agents.guard.conditions.rule_tables import CommandMatch
+from claudebench.agents.guard.conditions.word_conditions import WORD_CONDITIONS
+from claudebench.agents.guard.paths.call_paths import PathClassifier
+from claudebench.agents.guard.rules.rule_file import parse_rule_file
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.agents.guard.rules.rule_set import RuleSet
+from claudebench.base.shell import parse
 from claudebench.errors import SettingsError
-from claudebench.guard.conditions.command_conditions import OTHER_CONDITIONS
-from claudebench.guard.conditions.rule_tables import CommandMatch
-from claudebench.guard.conditions.word_conditions import WORD_CONDITIONS
-from claudebench.guard.paths.call_paths import PathClassifier
-from claudebench.guard.rules.rule_file import parse_rule_file
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.rules.rule_set import RuleSet
-from claudebench.shell import parse
 
 HEAD = '[[rule]]\nid = "r"\nseverity = "low"\naction = "deny"\nreason = "no"\n'
 

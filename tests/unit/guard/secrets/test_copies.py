@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 from tests.support.tables import for_each_row
 
 from claudebench import Worker
-from claudebench.guard.secrets.copies import mask_payload
-from claudebench.worker.outcome import log
+from claudebench.client.worker.outcome import log
+from claudebench.core.log.masked_copies import mask_payload
 
 if TYPE_CHECKING:
     import pytest
 
-    from claudebench.worker.job import Job
+    from claudebench.client.worker.job import Job
 
 TOKEN = "ghp_" + "Zq7Xk2Lm9Pw4Rt8Vb3Nc6Hd1Jf5Gs0Ay7Ue4"
 

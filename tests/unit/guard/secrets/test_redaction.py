@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.support.tables import for_each_row
 
+from claudebench.agents.guard.call_summary import call_from_summary, summarise_call
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.base.secrets.redaction import mask_json, masked, masked_words
 from claudebench.cli.guard.explain import explanation_to_json
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.secrets.call_summary import call_from_summary, summarise_call
-from claudebench.guard.secrets.redaction import mask_json, masked, masked_words
 
 if TYPE_CHECKING:
-    from claudebench.shell import Language
+    from claudebench.base.shell import Language
 
 # In the forms, {S} is a secret, {J} a JSON web token, {K} the key of a Slack webhook, {T} a tab and \\n a line break.
 SECRET = "s3cr3t-v4lue"
@@ -357,7 +357,7 @@ claudebench up --data-dir ./data --port 0
 export GIT_ASKPASS=/bin/true
 docker run --env-file .env -v /run/secrets/db:/run/secrets/db nginx
 cat > .env.example <<EOF\nPORT=8080\nEOF
-sed -n 1,80p src/claudebench/core/telemetry/secret_names.py
+sed -n 1,80p src/claudebench/base/secrets/secret_names.py
 """.strip().split("\n")
 
 

@@ -9,13 +9,13 @@ from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 from tests.unit.shell.test_parser_against_bash import lines
 
-from claudebench.domains.approvals.coverage import describe_call
-from claudebench.guard.engine import Guard
-from claudebench.guard.model import ToolCall
-from claudebench.guard.rules.rule_layers import builtin_rules
-from claudebench.guard.secrets.call_summary import summarise_call
-from claudebench.guard.secrets.redaction import mask_json, masked
-from claudebench.shell import parse
+from claudebench.agents.domains.approvals.coverage import describe_call
+from claudebench.agents.guard.call_summary import summarise_call
+from claudebench.agents.guard.engine import Guard
+from claudebench.agents.guard.model import ToolCall
+from claudebench.agents.guard.rules.rule_layers import builtin_rules
+from claudebench.base.secrets.redaction import mask_json, masked
+from claudebench.base.shell import parse
 
 BEGIN = "-----BEGIN RSA PRIVATE KEY-----"
 END = "-----END RSA PRIVATE KEY-----"

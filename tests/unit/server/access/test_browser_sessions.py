@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from claudebench.identity import OPERATOR, OWN_AGENT, Identity
+from claudebench.base.identity import OPERATOR, OWN_AGENT, Identity
 from claudebench.server.access.browser_sessions import (
     CODE_WITHIN_S,
     KEY_HEADER,
@@ -16,7 +16,7 @@ from claudebench.server.access.browser_sessions import (
 )
 
 if TYPE_CHECKING:
-    from claudebench.identity import Role
+    from claudebench.base.identity import Role
 
 OWNER = 1000
 OTHER = 1001

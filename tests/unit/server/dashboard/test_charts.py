@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from claudebench.domains.activity.model import ActivitySpan
+from claudebench.agents.domains.activity.model import ActivitySpan
 from claudebench.server.dashboard.charts import bars, lane, sparkline
 
 

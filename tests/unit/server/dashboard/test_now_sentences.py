@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from claudebench.domains.halts.halts import HaltInfo
-from claudebench.domains.sessions.model import SessionInfo
-from claudebench.domains.system.problems import AskingTask, FailedTask, Problems
-from claudebench.domains.tasks.model import TaskQuestion
+from claudebench.agents.domains.halts.halts import HaltInfo
+from claudebench.agents.domains.sessions.model import SessionInfo
+from claudebench.core.domains.tasks.model import TaskQuestion
 from claudebench.server.dashboard.agent_rows import AgentRow
 from claudebench.server.dashboard.attention import Attention
 from claudebench.server.dashboard.pages.now import describe_work, summarise
+from claudebench.work.domains.backlog.problems import AskingTask, FailedTask, Problems
 
 
 def agent(

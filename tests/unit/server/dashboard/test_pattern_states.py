@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from claudebench.domains.system.model import ComponentStatus
+from claudebench.core.domains.system.model import ComponentStatus
 from claudebench.server.dashboard.pages.patterns import read_column
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from claudebench.agents.domains.hooks.hooks import HookDecided
 from claudebench.core.log.event import Event
-from claudebench.domains.hooks.hooks import HookDecided
 from claudebench.server.app import CATALOGUE
 from claudebench.server.dashboard.pages.events import describe_event
 from claudebench.server.dashboard.rendering import format_command

@@ -6,12 +6,11 @@ import asyncio
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from claudebench.agents.domains.sessions.store import SessionCounts
+from claudebench.base.identity import OWN_AGENT
+from claudebench.core.domains.tasks.model import TaskBacklog, UnservedTasks
+from claudebench.core.domains.tasks.store import TaskQueue
 from claudebench.core.store.idle import IdleState
-from claudebench.domains.changes.store import MergeQueueFigures
-from claudebench.domains.sessions.store import SessionCounts
-from claudebench.domains.tasks.model import TaskBacklog, UnservedTasks
-from claudebench.domains.tasks.store import TaskQueue
-from claudebench.identity import OWN_AGENT
 from claudebench.server.health.backlog import (
     OTHER_QUEUES,
     QUEUES_SHOWN,
@@ -20,6 +19,7 @@ from claudebench.server.health.backlog import (
     WorkspaceBacklog,
 )
 from claudebench.testing import eventually
+from claudebench.work.domains.changes.store import MergeQueueFigures
 
 if TYPE_CHECKING:
     import pytest

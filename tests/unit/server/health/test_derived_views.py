@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 from tests.unit.server.health.test_backlog import backlog, monitor
 
+from claudebench.agents.domains.activity.activity import ActivityReader
 from claudebench.core.cluster.halts import Halts
 from claudebench.core.cluster.servers import Servers
+from claudebench.core.domains.fleet.probes import ServerProbes
+from claudebench.core.domains.resilience.limits import LimitOverrides
 from claudebench.core.feed.tailer import Tailer
 from claudebench.core.log.cursors import AUDIT, GroupState
 from claudebench.core.record.projector import PROJECTOR_GROUP
 from claudebench.core.resilience.resilience_service import ResilienceService
 from claudebench.core.store.idle import IdleState
-from claudebench.domains.activity.activity import ActivityReader
-from claudebench.domains.fleet.probes import ServerProbes
-from claudebench.domains.resilience.limits import LimitOverrides
 from claudebench.server.health.derived_views import find_late_views, measure_views
 
 

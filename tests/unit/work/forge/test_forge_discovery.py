@@ -10,12 +10,12 @@ import pytest
 from tests.integration.repositories import git, scratch_repository
 from tests.support.tables import for_each_row
 
+from claudebench.base.machine.forge_tokens import TOKEN_VARIABLES
 from claudebench.errors import SettingsError
-from claudebench.machine.forge_tokens import TOKEN_VARIABLES
-from claudebench.work.forge.discovery import find_remote_login, open_issue_forge, parse_issue_url
-from claudebench.work.forge.model import ForgeError, ForgeRepository
-from claudebench.work.forge.renames import remember_repository
-from claudebench.work.git import Git
+from claudebench.work.forge.api.discovery import find_remote_login, open_issue_forge, parse_issue_url
+from claudebench.work.forge.api.model import ForgeError, ForgeRepository
+from claudebench.work.forge.api.renames import remember_repository
+from claudebench.work.git.command import Git
 
 if TYPE_CHECKING:
     from pathlib import Path

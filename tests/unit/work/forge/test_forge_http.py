@@ -14,15 +14,15 @@ from tests.support.forges import connect
 from tests.support.tables import for_each_row
 from tests.support.web_server import ScriptedWebServer, WebReply, scripted_web_server
 
-from claudebench.work.forge import http, transport
-from claudebench.work.forge.model import Forge, ForgeError, ForgeRepository, ForgeThread
+from claudebench.work.forge.api import http, transport
+from claudebench.work.forge.api.model import Forge, ForgeError, ForgeRepository, ForgeThread
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from contextlib import AbstractAsyncContextManager
     from pathlib import Path
 
-    from claudebench.work.forge.discovery import ForgeKind
+    from claudebench.work.forge.api.discovery import ForgeKind
 
 TOKEN = "the-secret-of-this-test"
 THREAD = ForgeThread(1)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from claudebench.work.forge.rest import _clean_log
+from claudebench.work.forge.api.rest import _clean_log
 
 
 def test_passed_tests_hide_no_failure() -> None:

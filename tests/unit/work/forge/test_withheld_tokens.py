@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from tests.support.web_server import WebReply, scripted_web_server
 
-from claudebench.machine.forge_tokens import TOKEN_VARIABLES
+from claudebench.base.machine.forge_tokens import TOKEN_VARIABLES
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 SECRET = "the-secret-of-this-test"
 WORKER = """
 import asyncio, pathlib, subprocess, sys, psutil
-from claudebench.machine.forge_tokens import withhold_tokens
-from claudebench.work.git import Git
+from claudebench.base.machine.forge_tokens import withhold_tokens
+from claudebench.work.git.command import Git
 
 withhold_tokens()
 print(psutil.Process().environ())

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tables import for_each_row
 
-from claudebench.work.merging.lists import LINES_MAX, merge_list
+from claudebench.work.git.merging.lists import LINES_MAX, merge_list
 
 NEXT = "## Unreleased||"
 OLD = "## 1.1||- old|"

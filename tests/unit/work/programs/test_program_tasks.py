@@ -6,12 +6,12 @@ import os
 
 import pytest
 
+from claudebench.agents.protocol.arguments import check_command, fill_arguments
 from claudebench.cli.screen.worker_display import WorkerDisplay
+from claudebench.client.worker.job import OUTPUT_MAX, FailTask, Job
 from claudebench.errors import SettingsError
-from claudebench.work.programs.arguments import check_command, fill_arguments
 from claudebench.work.programs.runner import CUT, END_CHARACTERS_MAX, ProgramOutput
 from claudebench.work.programs.scaling import choose_concurrency
-from claudebench.worker.job import OUTPUT_MAX, FailTask, Job
 
 TASK = {"id": "t-7", "text": "Fix `login`; $HOME {id}", "epoch": 1}
 

@@ -12,8 +12,8 @@ import pytest
 from tests.support.git import create_repository, git
 from tests.support.tables import for_each_row
 
-from claudebench.work.project import folder
-from claudebench.work.project.detection import PROJECTS_MAX, find_project_directory, propose
+from claudebench.agents.repository.check_commands import folder
+from claudebench.agents.repository.check_commands.detection import PROJECTS_MAX, find_project_directory, propose
 
 CI = ".github/workflows/ci.yml"
 PACKAGE = '[project]\nname = "shop"\n'

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from claudebench.work.sandbox.variables import drop_secrets, list_withheld
+from claudebench.work.programs.sandbox.variables import drop_secrets, list_withheld
 
 SECRETS = {
     "GH_TOKEN": "plain",

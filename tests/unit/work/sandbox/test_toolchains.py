@@ -11,13 +11,13 @@ from tests.support.sandbox import needs_sandbox
 from tests.support.tables import for_each_row
 
 import claudebench
-from claudebench.work.sandbox.file_tree import SandboxFileTree
-from claudebench.work.sandbox.policy import Mount
-from claudebench.work.sandbox.registry_settings import list_files_with_credentials
-from claudebench.work.sandbox.toolchains import ToolFolders, find_tool_access
+from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
+from claudebench.work.programs.sandbox.policy import Mount
+from claudebench.work.programs.sandbox.registry_settings import list_files_with_credentials
+from claudebench.work.programs.sandbox.toolchains import ToolFolders, find_tool_access
 
 if TYPE_CHECKING:
-    from claudebench.work.sandbox.policy import SandboxAccess
+    from claudebench.work.programs.sandbox.policy import SandboxAccess
 
 
 class ToolHome:

@@ -20,9 +20,9 @@ from claudebench.errors import ClaudeBenchError
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from claudebench.base.settings import Settings
     from claudebench.core.store.connection import Connection
     from claudebench.core.store.datadir import LockHolder
-    from claudebench.settings import Settings
 
 REPLY_WITHIN_S = 5.0  # another program on the port may never reply
 STORE_WITHIN_S = 3.0

@@ -19,18 +19,18 @@ from typing import TYPE_CHECKING
 import psutil
 
 from claudebench import __version__
+from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
+from claudebench.agents.guard.rules.signature import RuleSigner
+from claudebench.base.machine.project import load_sandbox_settings
+from claudebench.base.machine.repository import find_repository
+from claudebench.base.settings import DEFAULT, user_file
 from claudebench.cli.setup.background import load_remembered
 from claudebench.cli.setup.doctor.finding import Finding, check_minimum, error, ok, warning
 from claudebench.core.store.datadir import DataDir
 from claudebench.core.store.disk_reserve import MARGIN_BYTES, RESERVE_BYTES
 from claudebench.core.store.engine import find_engine, parse_memory_size
 from claudebench.errors import ClaudeBenchError
-from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
-from claudebench.guard.rules.signature import RuleSigner
-from claudebench.machine.project import load_sandbox_settings
-from claudebench.machine.repository import find_repository
-from claudebench.settings import DEFAULT, user_file
-from claudebench.work.sandbox.bubblewrap import find_sandbox_problem
+from claudebench.work.programs.sandbox.bubblewrap import find_sandbox_problem
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from claudebench.agents.checks import check_installed, check_sandbox
-from claudebench.agents.supported import AGENTS
+from claudebench.agents.doctor.checks import check_installed, check_sandbox
+from claudebench.agents.doctor.supported import AGENTS
+from claudebench.base.machine.membership import find_membership
 from claudebench.cli import output
 from claudebench.cli.parsing.options import example, json_option, token_file_option, url_option
 from claudebench.cli.setup.doctor import local_checks as local
@@ -20,7 +21,6 @@ from claudebench.cli.setup.doctor import server_checks as server
 from claudebench.cli.setup.doctor.installation import Installation
 from claudebench.core.store.disk_reserve import MARGIN_BYTES
 from claudebench.errors import ClaudeBenchError, SettingsError
-from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from claudebench import __version__
+from claudebench.base.machine.lock_file import describe_old_server
+from claudebench.base.machine.membership import find_membership
 from claudebench.cli.caller import default_workspace
 from claudebench.cli.parsing.options import OWN_SERVER
 from claudebench.cli.screen.pages import halted_agents, resume_command
@@ -13,8 +15,6 @@ from claudebench.cli.setup.doctor.local_checks import MB, quoted_command
 from claudebench.core.store.engine import check_jemalloc, find_engine
 from claudebench.core.store.requirements import FEW_REPLICAS, LATE_STREAMS, NO_AOF, describe_loss
 from claudebench.errors import ClaudeBenchError, Unauthorized, Unavailable, count_noun
-from claudebench.machine.lock_file import describe_old_server
-from claudebench.machine.membership import find_membership
 
 if TYPE_CHECKING:
     from claudebench.cli.setup.doctor.installation import Installation

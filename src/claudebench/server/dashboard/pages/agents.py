@@ -9,25 +9,25 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec import UNSET
 
+from claudebench.agents.domains.activity.model import TIMELINE_MS
+from claudebench.agents.domains.hooks.hooks import HookDecided
+from claudebench.agents.domains.sessions.model import SessionInfo, SessionTask
+from claudebench.agents.protocol.instructions import describe_delivery
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.domains.activity.model import TIMELINE_MS
-from claudebench.domains.hooks.hooks import HookDecided
-from claudebench.domains.sessions.model import SessionInfo, SessionTask
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.agent_rows import AgentRow, read_agents_and_questions
 from claudebench.server.dashboard.formats import describe_input
 from claudebench.server.dashboard.page import PageContent, read_saved_calls
-from claudebench.work.instructions import describe_delivery
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from claudebench.agents.domains.halts.halts import HaltInfo
+    from claudebench.agents.domains.leases.model import PathLease
+    from claudebench.agents.domains.sessions.model import SessionDetails
+    from claudebench.core.domains.instances.model import Instance
+    from claudebench.core.domains.tasks.model import Task
     from claudebench.core.log.event import Event
-    from claudebench.domains.halts.halts import HaltInfo
-    from claudebench.domains.instances.model import Instance
-    from claudebench.domains.leases.model import PathLease
-    from claudebench.domains.sessions.model import SessionDetails
-    from claudebench.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
 
 WORKERS_MAX = 100  # of a workspace

@@ -14,8 +14,8 @@ from claudebench.server.dashboard.page import PageContent
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from claudebench.domains.resilience.model import CommandLimits, LimitPage
-    from claudebench.domains.system.model import CommandInfo, CommandMetrics
+    from claudebench.core.domains.resilience.model import CommandLimits, LimitPage
+    from claudebench.core.domains.system.model import CommandInfo, CommandMetrics
     from claudebench.server.dashboard.page import PageRequest
 
 Schema = dict[str, Any]

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec.structs import asdict
 
+from claudebench.agents.domains.hooks.hooks import HookDecided
+from claudebench.base.machine.caller_name import describe_caller
+from claudebench.base.machine.workspace import is_workspace
+from claudebench.core.domains.traces.summary import trace_id_of
 from claudebench.core.log.event import APP_PREFIX
 from claudebench.core.log.kinds import DENIED_TEXT, KINDS
 from claudebench.core.log.position import parse_position
 from claudebench.core.log.stream import EventLog
 from claudebench.core.record.queries import RecordQueries
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.domains.hooks.hooks import HookDecided
-from claudebench.domains.traces.summary import trace_id_of
 from claudebench.errors import InvalidParams, NotFound, count_noun
-from claudebench.machine.caller_name import describe_caller
-from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.formats import begin_sentence, describe_input, describe_value
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.search_text import parse_search

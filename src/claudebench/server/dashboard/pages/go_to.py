@@ -11,13 +11,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from claudebench.base.machine.workspace import shorten_workspaces, without_hash
 from claudebench.errors import NotFound
-from claudebench.machine.workspace import shorten_workspaces, without_hash
 from claudebench.server.dashboard.page import SECTIONS, SERVER_SECTIONS, PageContent
 from claudebench.server.dashboard.pages.task import TaskRow
 
 if TYPE_CHECKING:
-    from claudebench.domains.tasks.model import Task
+    from claudebench.core.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
 
 TEXT_MAX = 200

@@ -18,8 +18,8 @@ from claudebench.server.health.installation import InstallationChecks, Installat
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from claudebench.domains.events.model import GroupLag
-    from claudebench.domains.system.model import Health
+    from claudebench.core.domains.events.model import GroupLag
+    from claudebench.core.domains.system.model import Health
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.health.derived_views import ViewLag
     from claudebench.server.health.installation import InstallationCheck

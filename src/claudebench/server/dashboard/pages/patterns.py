@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from markupsafe import Markup
 
+from claudebench.base.machine.workspace import without_hash
 from claudebench.errors import NotFound
-from claudebench.machine.workspace import without_hash
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.agents import read_workers
 from claudebench.server.dashboard.pattern_figures import PATTERNS, SHIPPED_DIR, load_figures
@@ -21,7 +21,7 @@ from claudebench.server.dashboard.pattern_figures import PATTERNS, SHIPPED_DIR, 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from claudebench.domains.system.model import ComponentStatus
+    from claudebench.core.domains.system.model import ComponentStatus
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pattern_figures import PatternFigures, StrategyFigures
 

@@ -6,16 +6,16 @@ import asyncio
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
+from claudebench.agents.guard.model import Decision, ToolCall
+from claudebench.agents.guard.process import GuardProcess
+from claudebench.agents.guard.rules.rule_loader import RuleLoader, describe_watching
+from claudebench.base.identity import OWNER
 from claudebench.core.log.stream import EventLog
-from claudebench.guard.model import Decision, ToolCall
-from claudebench.guard.process import GuardProcess
-from claudebench.guard.rules.rule_loader import RuleLoader, describe_watching
-from claudebench.identity import OWNER
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.events import EventRow, describe_event, read_log
 
 if TYPE_CHECKING:
-    from claudebench.guard.rules.rule_loader import EffectiveRules
+    from claudebench.agents.guard.rules.rule_loader import EffectiveRules
     from claudebench.server.dashboard.page import PageRequest
 
 DAY_MS = 86_400_000

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from claudebench.server.dashboard.page import PageContent
 
 if TYPE_CHECKING:
-    from claudebench.domains.schedules.model import Schedule
+    from claudebench.core.domains.schedules.model import Schedule
     from claudebench.server.dashboard.page import PageRequest
 
 ROWS_MAX = 200

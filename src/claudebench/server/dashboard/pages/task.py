@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import msgspec
 
+from claudebench.base.machine.workspace import is_workspace
+from claudebench.core.domains.tasks.history import LEFT_OUT
 from claudebench.core.telemetry.timestamps import unix_ms
-from claudebench.domains.tasks.history import LEFT_OUT
 from claudebench.errors import ClaudeBenchError, NotFound, Unavailable
-from claudebench.machine.workspace import is_workspace
 from claudebench.server.dashboard.conversation import (
     ENTRIES_MAX,
     ENTRIES_SHOWN,
@@ -32,11 +32,11 @@ from claudebench.work.review.items import add_forge_records, read_item
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from claudebench.agents.domains.sessions.model import SessionDetails
+    from claudebench.core.domains.tasks.history import TaskHistory
+    from claudebench.core.domains.tasks.model import Task
+    from claudebench.core.domains.tasks.output import TaskOutputPart
     from claudebench.core.log.event import Event
-    from claudebench.domains.sessions.model import SessionDetails
-    from claudebench.domains.tasks.history import TaskHistory
-    from claudebench.domains.tasks.model import Task
-    from claudebench.domains.tasks.output import TaskOutputPart
     from claudebench.server.dashboard.page import PageRequest
 
 STATES = {

@@ -15,8 +15,8 @@ from claudebench.server.dashboard.search_text import parse_search
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from claudebench.domains.tasks.model import TaskPage
-    from claudebench.domains.usage.model import UsageRow
+    from claudebench.agents.domains.usage.model import UsageRow
+    from claudebench.core.domains.tasks.model import TaskPage
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.search_text import SearchText
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
+from claudebench.core.domains.traces.outline import describe_duration, outline
+from claudebench.core.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
+from claudebench.core.domains.traces.time_axis import TimeAxis
 from claudebench.core.telemetry.timestamps import format_latency
 from claudebench.core.telemetry.tracing import is_failure
-from claudebench.domains.traces.outline import describe_duration, outline
-from claudebench.domains.traces.summary import describe_slowest, describe_summary, summarise_trace
-from claudebench.domains.traces.time_axis import TimeAxis
 from claudebench.errors import NotFound
 from claudebench.server.dashboard.charts import step_bar
 from claudebench.server.dashboard.page import PageContent
@@ -17,8 +17,8 @@ from claudebench.server.dashboard.page import PageContent
 if TYPE_CHECKING:
     from markupsafe import Markup
 
-    from claudebench.domains.traces.model import TraceTree
-    from claudebench.domains.traces.outline import TraceRow
+    from claudebench.core.domains.traces.model import TraceTree
+    from claudebench.core.domains.traces.outline import TraceRow
     from claudebench.server.dashboard.page import PageRequest
 
 TRACE_ID = re.compile(r"[0-9a-f]{32}")

@@ -12,15 +12,15 @@ from fnmatch import fnmatchcase
 from itertools import dropwhile, islice, pairwise
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from claudebench.work.merge_queue.diffs import read_blobs
+from claudebench.work.git.diffs import read_blobs
 from claudebench.work.merge_queue.risks.manifests import parse_manifest
 from claudebench.work.merge_queue.risks.rules import INSTALL_SCRIPTS, fold_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.machine.project import Project
-    from claudebench.work.git import Git
+    from claudebench.base.machine.project import Project
+    from claudebench.work.git.command import Git
 
 DEPTH_MAX = 8
 CALLS_MAX = 500  # at each depth

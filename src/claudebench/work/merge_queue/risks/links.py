@@ -7,14 +7,14 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-from claudebench.work.merge_queue.diffs import LINK_MODE, read_blobs
+from claudebench.work.git.diffs import LINK_MODE, read_blobs
 from claudebench.work.merge_queue.risks.rules import FileRisk, Risk, fold_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from claudebench.work.git import Git
-    from claudebench.work.merge_queue.diffs import TreeDiff
+    from claudebench.work.git.command import Git
+    from claudebench.work.git.diffs import TreeDiff
 
 TARGET_BYTES_MAX = 4096
 STEPS_MAX = 200

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import tomli
 
-from claudebench.work.merge_queue.diffs import ABSENT_MODE
+from claudebench.work.git.diffs import ABSENT_MODE
 from claudebench.work.merge_queue.risks.rules import fold_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from claudebench.work.merge_queue.diffs import FileDiff
+    from claudebench.work.git.diffs import FileDiff
 
 MANIFEST_BYTES_MAX = 500_000
 KEY_DEPTH_MAX = 6

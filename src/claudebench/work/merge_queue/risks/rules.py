@@ -7,7 +7,7 @@ import unicodedata
 from enum import Enum
 from typing import NamedTuple
 
-from claudebench.known_agents import KNOWN_AGENTS
+from claudebench.base.known_agents import KNOWN_AGENTS
 
 
 class Risk(Enum):

@@ -8,7 +8,7 @@ import re
 import sys
 from typing import TYPE_CHECKING
 
-from claudebench.work.merge_queue.diffs import read_blobs, read_single_patches
+from claudebench.work.git.diffs import read_blobs, read_single_patches
 from claudebench.work.merge_queue.risks.check_scripts import find_check_scripts
 from claudebench.work.merge_queue.risks.links import find_escaping_links
 from claudebench.work.merge_queue.risks.manifests import MANIFEST_BYTES_MAX, list_changed_keys, select_keys
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from claudebench.machine.project import Project
-    from claudebench.work.git import Git
-    from claudebench.work.merge_queue.diffs import FileDiff, TreeDiff
+    from claudebench.base.machine.project import Project
+    from claudebench.work.git.command import Git
+    from claudebench.work.git.diffs import FileDiff, TreeDiff
 
 NAMES_BYTES_MAX = 260  # in one warning
 PATH_BYTES_MAX = 120

@@ -12,7 +12,7 @@ from claudebench.work.merge_queue.risks.rules import FileRisk, Risk
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from claudebench.work.merge_queue.diffs import DiffHunk, FileDiff
+    from claudebench.work.git.diffs import DiffHunk, FileDiff
 
 STATEMENT_LENGTH_MAX = 500
 TEST_NAME = re.compile(r"(^|/)(test_[^/]*|tests?\.\w+)$|([._-](tests?|spec)|Tests?)\.\w+$")

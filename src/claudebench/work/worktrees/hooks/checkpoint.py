@@ -9,7 +9,7 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.files import erase
+from claudebench.base.machine.files import erase
 from claudebench.work.worktrees.hooks.file_versions import update_unedited
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.errors import join_names
 from claudebench.work.model import Revision, Snapshot
-from claudebench.work.sandbox.git_view import VISIBLE_REFS
+from claudebench.work.programs.sandbox.git_view import VISIBLE_REFS
 from claudebench.work.worktrees.directory import plan_tools
 from claudebench.work.worktrees.hooks.checkpoint import restore_checkpoint, save_checkpoint
 from claudebench.work.worktrees.hooks.discovery import PRE_COMMIT, find_hooks
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from claudebench.machine.project import Project
+    from claudebench.base.machine.project import Project
     from claudebench.work.worktrees.checkout import Checkout
     from claudebench.work.worktrees.directory import WorktreeDirectory
     from claudebench.work.worktrees.hooks.discovery import CommitHook

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from claudebench.work.files import read_small
+from claudebench.base.machine.files import read_small
 
 if TYPE_CHECKING:
     from claudebench.work.worktrees.checkout import Checkout

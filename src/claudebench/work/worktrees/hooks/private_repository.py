@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from claudebench.work.files import erase, read_small
-from claudebench.work.git import format_setting
-from claudebench.work.sandbox.git_view import COPIED_FILES, STORAGE
-from claudebench.work.sandbox.installations import follow_links
-from claudebench.work.sandbox.policy import Mount
+from claudebench.base.machine.files import erase, read_small
+from claudebench.work.git.command import format_setting
+from claudebench.work.programs.sandbox.git_view import COPIED_FILES, STORAGE
+from claudebench.work.programs.sandbox.installations import follow_links
+from claudebench.work.programs.sandbox.policy import Mount
 from claudebench.work.worktrees.hooks.checkpoint import find_hook_git_dir
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
 

@@ -14,7 +14,7 @@ from claudebench.work.change import ChangeRecord
 from claudebench.work.review.items import STATUSES, add_forge_records, read_item
 
 if TYPE_CHECKING:
-    from claudebench.domains.tasks.model import Task
+    from claudebench.core.domains.tasks.model import Task
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.work.model import CodeChange
     from claudebench.work.review.items import ReviewItem

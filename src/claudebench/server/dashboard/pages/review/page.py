@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from claudebench.agent_choice import AGENT_ALIASES, split_agent
+from claudebench.base.agent_choice import AGENT_ALIASES, split_agent
 from claudebench.errors import Conflict, NotFound
 from claudebench.server.dashboard.page import PageContent
 from claudebench.server.dashboard.pages.review.diff_view import read_diff
@@ -27,15 +27,15 @@ from claudebench.work.change import (
     SeriesRecord,
     saved_branch_name,
 )
-from claudebench.work.review.forge_links import describe_unattended
+from claudebench.work.forge.links import describe_unattended
 from claudebench.work.review.items import NO_WORKER_REASONS, add_forge_records, count_groups
 
 if TYPE_CHECKING:
-    from claudebench.domains.tasks.explanation import TaskExplanation
-    from claudebench.domains.usage.model import UsageRow
+    from claudebench.agents.domains.usage.model import UsageRow
     from claudebench.server.dashboard.page import PageRequest
     from claudebench.server.dashboard.pages.review.entries import ReviewEntry
-    from claudebench.work.issues.model import UnapprovedText
+    from claudebench.work.domains.backlog.explanation import TaskExplanation
+    from claudebench.work.forge.issues.model import UnapprovedText
 
 ENTRIES_SHOWN = 200  # of each group, because an open page is requested again after every event
 REJECTION_PREFIX = "The change was rejected in review: "  # of the comment that reject.lua adds to the task

@@ -1,0 +1,1 @@
+"""The server's commands for coding agents, one package for each subject."""

@@ -1,0 +1,456 @@
+"""The tools with which agents work from one task list, and `session.send_message` for people.
+
+An agent never sees an epoch, a worker id or a lease: its session is the instance of the request, and the scripts check
+that this session has the task. The docstrings are what the models read, and what clients search.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from claudebench.agents.domains.sessions import tool_model
+from claudebench.agents.domains.sessions.checked_work import WorkInspector
+from claudebench.agents.domains.sessions.reports import RunReports
+from claudebench.agents.domains.sessions.store import SessionStore
+from claudebench.agents.domains.sessions.task_store import NoFreeTask, SessionTaskStore, earlier_work, join_lines
+from claudebench.agents.protocol.instructions import without_headings
+from claudebench.base.identity import member_of
+from claudebench.base.secrets.redaction import masked
+from claudebench.core.cluster.halts import Halts
+from claudebench.core.domains.tasks.model import check_order, describe_outlook, task_number
+from claudebench.core.log.event import EventPayload, EventType
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import DEFAULT_TRANSPORTS, handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.loop_detection import LoopDetector
+from claudebench.errors import Conflict, InvalidParams, LimitReached, NotFound, Stale, Unauthorized, quote_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from claudebench.agents.domains.leases.model import PathLease
+    from claudebench.agents.domains.sessions.task_store import WrittenText
+    from claudebench.core.domains.tasks.model import Task
+    from claudebench.core.store.origin import Origin
+
+_AGENT_NAME = re.compile(r"([a-z0-9-]+/)?[a-z][a-z0-9-]*-\d+(\.\d+)?")
+TRANSPORTS = DEFAULT_TRANSPORTS | {"mcp"}
+SHOWN_MAX = 20  # tasks with one status, and agents that are changing files
+FILES_MAX = 5  # of an agent
+SHOWN_CHARACTERS = 120
+NO_SESSION = (
+    "the agent session of this call is unknown. Run `claudebench init`, then start the agent again. "
+    "A script can register an instance and send its id as `metadata.instanceId`"
+)
+FINISH_HINT = "Do the work, then call finish_task."
+REPEATED_HINT = (
+    "You had this task already. If you cannot continue with it, call finish_task with given_back, and then next_task."
+)
+COMMENTED_HINT = "The comment is saved."
+HANDED_OVER = (
+    "{} is handed over, with your text. Do not change it now. Continue with other work; if you wait for a file, end "
+    "your turn and keep your task."
+)
+NOT_HELD = "You do not have the file {}, so nothing was handed over."
+READS_WHEN = {
+    "working": "reads the message after its next tool call",
+    "idle": "reads the message when its user writes to it",
+    "": "has sent no hook yet. If it is a human, write to your user instead",
+}
+# The refusals for outcomes that only an agent started by a worker may report.
+WORKER_ONLY_OUTCOMES = {
+    "question": "your user is here, so ask them in your reply; you keep the task",
+    "split": "only an agent that a worker has started can split its task; call add_tasks, and keep your task",
+}
+NEXT_HINTS: dict[tool_model.Outcome, str] = {
+    "completed": "If the user wants more done, call next_task. Otherwise answer the user.",
+    "failed": "Explain the problem to the user, or call next_task for another task.",
+    "given_back": "Another agent can take it now. Call next_task for another task.",
+}
+
+
+class MessageWritten(EventPayload):
+    """A message for the session `to` or for its author. A text on a task is a comment: `task.commented`.
+
+    `by` is the user who wrote it, if it was no session.
+    """
+
+    text: str
+    to: str | UnsetType = UNSET
+    by: str | UnsetType = UNSET
+
+
+class MessagesRead(EventPayload):
+    """The number of messages that the session received with the reply to a hook, or with its prompt."""
+
+    count: int
+
+
+class TaskOffered(EventPayload):
+    """The offered task. It stays free until the session takes it."""
+
+    task_id: str
+
+
+EVENTS = (
+    EventType("session.message_written", "an agent session wrote a message that is on no task", MessageWritten),
+    EventType("session.messages_read", "an agent session received messages or instructions", MessagesRead),
+    EventType("session.task_offered", "a session that works through the list was offered a task", TaskOffered),
+)
+
+
+@handler(
+    "session.next_task",
+    right="work",
+    transports=TRANSPORTS,
+    title="Take the next task",
+    idempotent=True,
+    policy=UNLIMITED,
+)
+async def next_task(
+    request: tool_model.NextTaskRequest, context: Context, tasks: SessionTaskStore, halts: Halts, sessions: SessionStore
+) -> tool_model.TakenTask:
+    """Claim the next task from the todo list that all agents on this repository share.
+
+    You get the most urgent free task, and no other agent gets it. Call this when the user asks for the next task, or
+    before you start work that may be on the list. If you have a task already, you get it again with all comments on it.
+    """
+    stop = halts.find(context.workspace, context.identity.member) or (await halts.check_budgets(context.call)).reached
+    if stop:
+        return tool_model.TakenTask(hint=f"No task can be taken: {stop.notice}. Answer the user now.")
+    # An agent that a worker has started always gets that worker's task.
+    if worker_task := await _worker_task(context, sessions):
+        task = await context.call("task.get", id=worker_task)
+        comments = join_lines(
+            f"{comment.by}: {comment.text}" for comment in reversed(task.comments_for(context.identity.member))
+        )
+        details = task.description or ""
+        hint = tool_model.FOR_WORKER.format(worker_task)
+        return tool_model.TakenTask(
+            id=worker_task, text=task.text, description=details, earlier_work=comments, hint=hint
+        )
+    n = task_number(request.id) if request.id else None
+    taken = context.record_change(await tasks.take(_session_origin(context), n, keep_going=request.keep_going))
+    if isinstance(taken, NoFreeTask):
+        return tool_model.TakenTask(hint=_explain_no_free_task(taken))
+    return tool_model.TakenTask(
+        id=taken.task.id,
+        text=without_headings(taken.task.text),
+        description=without_headings(taken.description),
+        instructions=taken.instructions,
+        earlier_work=earlier_work(taken),
+        hint=REPEATED_HINT if taken.is_repeated else FINISH_HINT,
+    )
+
+
+@handler("session.add_tasks", right="work", transports=TRANSPORTS, title="Add tasks to the shared list")
+async def add_tasks(
+    request: tool_model.AddTasksRequest,
+    context: Context,
+    tasks: SessionTaskStore,
+    loops: LoopDetector,
+    sessions: SessionStore,
+) -> tool_model.AddedTasks:
+    """Add tasks to the shared todo list, for yourself or other agents.
+
+    Use it for the steps of a plan that several agents can work on, a bug that you noticed, or a follow-up. Either all
+    tasks are added or none.
+    """
+    check_order(request.tasks, "tasks")
+    added = [msgspec.structs.replace(task, text=masked(task.text)) for task in request.tasks]
+    session = _session_origin(context)
+    with loops.watch(context.caller, added):  # refuses an agent that keeps adding the same tasks
+        first = context.record_change(await tasks.add(session, added, context.identity.member))
+    ids = [f"t-{n}" for n in range(first, first + len(request.tasks))]
+    if worker_task := await _worker_task(context, sessions):
+        return tool_model.AddedTasks(ids, f"Other agents get them. Continue with {worker_task}.")
+    return tool_model.AddedTasks(
+        ids, f"Any agent can take them now. To start one yourself, call next_task with id {ids[0]}."
+    )
+
+
+@handler(
+    "session.finish_task", right="work", transports=TRANSPORTS, title="Finish a task", idempotent=True, policy=UNLIMITED
+)
+async def finish_task(
+    request: tool_model.FinishTaskRequest,
+    context: Context,
+    tasks: SessionTaskStore,
+    reports: RunReports,
+    work: WorkInspector,
+) -> tool_model.FinishedTask:
+    """Mark your task completed, report that it failed, or give it back to the other agents.
+
+    Call this as soon as the work is done and checked, before you answer the user. Repeating the call is safe.
+    """
+    # If a worker has started this session, only leave a report. The worker finishes the task.
+    if context.identity.task:
+        reported = await reports.set(context, request, epoch=context.identity.epoch)
+    else:
+        reported = await reports.set(context, request, _session_origin(context).actor)
+    if reported:
+        return reported
+    if request.outcome in WORKER_ONLY_OUTCOMES:
+        raise Conflict(WORKER_ONLY_OUTCOMES[request.outcome])
+    n = task_number(request.id) if request.id else None
+    facts = await work.describe(_session_origin(context), n) if request.outcome == "completed" else {}
+    change = await tasks.finish(_session_origin(context), n, request.outcome, masked(request.summary), **facts)
+    return tool_model.FinishedTask(f"t-{context.record_change(change)}", request.outcome, NEXT_HINTS[request.outcome])
+
+
+@handler("session.comment_task", right="work", transports=TRANSPORTS, title="Comment on a task")
+async def comment_task(
+    request: tool_model.CommentTaskRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
+) -> tool_model.CommentedTask:
+    """Write down a decision, a finding or your progress on a task, or send a message to another agent.
+
+    You get your comments back when your context was compacted. People read them, and so does an agent that takes over.
+    With `to`, another agent reads it while it works: ask for a file that it is changing, or report what you found.
+    With `handOver`, you let it have one of your files.
+    """
+    task_id = request.id or ("" if request.to else await _worker_task(context, sessions))
+    n = task_number(task_id) if task_id else None
+    session = _session_origin(context)
+    to = await _find_agent(request.to, context) if request.to else ""
+    _check_reader(to, context)
+    written = context.record_change(await tasks.comment(session, n, masked(request.text), to))
+    hint = _describe_delivery(written)
+    if request.hand_over:  # after the comment is stored, because the agent that is woken for the file must find it
+        released = (await context.call("lease.hand_over", path=request.hand_over)).released
+        hint = (
+            HANDED_OVER.format(quote_name(released[0].path))
+            if released
+            else f"{NOT_HELD.format(request.hand_over)} {hint}"
+        )
+    return tool_model.CommentedTask(id=f"t-{written.task}" if written.task else "", hint=hint)
+
+
+@handler("session.list_tasks", right="read", changes=False, transports=TRANSPORTS, title="List the shared tasks")
+async def list_tasks(
+    request: tool_model.ListTasksRequest, context: Context, tasks: SessionTaskStore, sessions: SessionStore
+) -> tool_model.TaskOverview:
+    """Show the shared todo list: what other agents are doing now, which files they are changing, and free tasks.
+
+    Call this when the user asks about progress or other agents. To start work, call next_task instead.
+    """
+    total, rows = await tasks.overview(context.workspace, request.status or "in_progress pending", SHOWN_MAX)
+    leases = (await context.call("lease.list")).leases
+    hint = "To take a free task, call next_task." if rows else "There are none. Add work with add_tasks."
+    if worker_task := await _worker_task(context, sessions):
+        hint = f"Your worker holds {worker_task} for you. Continue with it, and take no other task."
+    if context.metadata.instance_id:
+        hint = f"You are {context.metadata.instance_id}. {hint}"
+    return tool_model.TaskOverview(
+        tasks=[_summarise_task(task, activity) for task, activity in rows],
+        more=total - len(rows),
+        files=_files_by_agent(leases)[:SHOWN_MAX],
+        hint=hint,
+    )
+
+
+def _session_origin(context: Context) -> Origin:
+    """Return the origin of a change by the session of the caller.
+
+    Raises:
+        InvalidParams: the request belongs to no session.
+    """
+    if not context.metadata.instance_id:
+        raise InvalidParams(NO_SESSION, reason="session")
+    return context.origin()
+
+
+async def _worker_task(context: Context, sessions: SessionStore) -> str:
+    """Return the id of the task for which a worker has started the calling session, or ''."""
+    return context.identity.task or await sessions.find_worker_task(context.workspace, context.metadata.instance_id)
+
+
+def _check_reader(to: str, context: Context) -> None:
+    """Refuse a message to another user's agent: the text would run code on their machine."""
+    if to and not context.identity.may_change(member_of(to)):
+        raise Unauthorized(f"{to} is another user's agent, so only they or an operator can write to it")
+
+
+async def _find_agent(recipient: str, context: Context) -> str:
+    """Return an agent that was named by its name or by a file that it is changing.
+
+    Raises:
+        NotFound: no other agent is changing the file.
+        Conflict: several others are changing it, each in its own checkout.
+    """
+    if _AGENT_NAME.fullmatch(recipient):
+        return recipient
+    leases: list[PathLease] = (await context.call("lease.list", path=recipient)).leases
+    sender = context.metadata.instance_id.partition(".")[0]  # a subagent has the files of its session
+    holders = sorted({lease.instance_id for lease in leases} - {sender})
+    if not holders:
+        raise NotFound(
+            f"no other agent is called {recipient} or is changing such a file; "
+            "`to` is the name of a running agent, such as claude-1, or a file that one is changing"
+        )
+    if len(holders) > 1:
+        raise Conflict(f"several other agents are changing {recipient}; name one of them in `to`: {', '.join(holders)}")
+    return holders[0]
+
+
+def _describe_delivery(written: WrittenText) -> str:
+    """Return the hint that explains to a comment's author where the text went, and when it is read."""
+    if written.reader:
+        return f"{written.reader} {READS_WHEN[written.reader_state]}. You need not wait for an answer."
+    return (
+        COMMENTED_HINT if written.task else "Only this session keeps the text, because you work on no task. Continue."
+    )
+
+
+def _explain_no_free_task(counts: NoFreeTask) -> str:
+    if not counts.pending and not counts.in_progress:
+        return "The list is empty. Answer the user, or add work with add_tasks."
+    return (
+        f"No task is free now: {counts.in_progress} in progress, {counts.pending} waiting for other tasks or agents. "
+        "Answer the user, or call list_tasks to see them."
+    )
+
+
+def _files_by_agent(leases: Iterable[PathLease]) -> list[tool_model.AgentFiles]:
+    """Group the leased files by agent and checkout. The checkout is named only if there are several."""
+    paths: dict[tuple[str, str], list[str]] = {}
+    for lease in leases:
+        paths.setdefault((lease.instance_id, lease.checkout), []).append(lease.path)
+    has_several = len({checkout for _, checkout in paths}) > 1
+    return [
+        tool_model.AgentFiles(
+            agent=agent,
+            paths=files[:FILES_MAX],
+            has_more=len(files) > FILES_MAX,
+            directory=checkout.partition(":")[2] if has_several else "",
+        )
+        for (agent, checkout), files in sorted(paths.items())
+    ]
+
+
+def _summarise_task(task: Task, activity: str) -> tool_model.ListedTask:
+    return tool_model.ListedTask(
+        id=task.id,
+        text=task.text if len(task.text) <= SHOWN_CHARACTERS else f"{task.text[: SHOWN_CHARACTERS - 1]}…",
+        status=task.status,
+        agent=task.assigned_to or "",
+        activity=activity,
+        waits_for=task.waits_for or 0,
+        type=task.type or "",
+        member=task.member or "",
+        run_at=task.run_at or "",
+        is_asking=bool(task.question),
+    )
+
+
+@handler("session.send_message", right="work", consistency=Consistency.LINEARIZABLE)
+async def send_message(
+    request: tool_model.SendMessageRequest, context: Context, tasks: SessionTaskStore
+) -> tool_model.DeliveredMessage:
+    """Send a message to an agent session. It is also a comment on the task of the session."""
+    _check_reader(request.to, context)
+    origin = context.origin(context.metadata.instance_id or request.instance_id or "")
+    by = context.identity.name_author(origin.actor)
+    is_relayed = request.relayed or bool(context.metadata.instance_id)  # an agent session, whatever its token
+    sent = await tasks.send(origin, request.to, by, masked(request.text), is_relayed=is_relayed)
+    written = context.record_change(sent)
+    if written.outlook:
+        return tool_model.DeliveredMessage(describe_outlook(f"t-{written.task}", written.outlook, is_instruction=True))
+    if not written.reader:
+        return tool_model.DeliveredMessage(
+            f"{request.to} reads no messages, so the text is only a comment on t-{written.task}."
+        )
+    return tool_model.DeliveredMessage(f"{written.reader} {READS_WHEN[written.reader_state]}.")
+
+
+COMMANDS = (next_task, add_tasks, finish_task, comment_task, list_tasks, send_message)
+
+_SESSION = "claude-1"
+_FREE_TASK = (
+    ("system.register", {"instanceId": _SESSION, "roles": []}),
+    ("task.create", {"text": "Fix the login"}),
+)
+_OWN_TASK = (*_FREE_TASK, ("task.claim", {"instanceId": _SESSION}))
+EXAMPLES = {
+    "session.next_task": CommandDocs(
+        (
+            Example(
+                "the most urgent free task",
+                {},
+                {"id": "t-1", "text": "Fix the login", "hint": FINISH_HINT},
+                given=_FREE_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.add_tasks": CommandDocs(
+        (
+            Example(
+                "a task that waits for the other one",
+                {"tasks": [{"text": "Write the tests"}, {"text": "Publish", "after": ["#1"]}]},
+                {
+                    "ids": ["t-1", "t-2"],
+                    "hint": "Any agent can take them now. To start one yourself, call next_task with id t-1.",
+                },
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.finish_task": CommandDocs(
+        (
+            Example(
+                "a completed task",
+                {"outcome": "completed", "summary": "The token was read twice; tests added"},
+                {"id": "t-1", "outcome": "completed", "hint": NEXT_HINTS["completed"]},
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict, Stale),
+    ),
+    "session.comment_task": CommandDocs(
+        (
+            Example(
+                "a finding",
+                {"text": "The token is read twice"},
+                {"id": "t-1", "hint": COMMENTED_HINT},
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        ),
+        errors=(NotFound, Conflict),
+    ),
+    "session.list_tasks": CommandDocs(
+        (
+            Example(
+                "a task that a session works on",
+                {},
+                {
+                    "tasks": [{"id": "t-1", "text": "Fix the login", "status": "in_progress", "agent": _SESSION}],
+                    "more": 0,
+                    "hint": f"You are {_SESSION}. To take a free task, call next_task.",
+                },
+                given=_OWN_TASK,
+                instance=_SESSION,
+            ),
+        )
+    ),
+    "session.send_message": CommandDocs(
+        (
+            Example(
+                "a worker program that has a task",
+                {"to": _SESSION, "text": "The staging server is free again"},
+                {"hint": "claude-1 reads no messages, so the text is only a comment on t-1."},
+                given=_OWN_TASK,
+            ),
+        ),
+        errors=(NotFound, LimitReached),
+    ),
+}

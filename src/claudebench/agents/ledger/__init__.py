@@ -1,0 +1,1 @@
+"""The Lua about agent sessions that several domains share."""

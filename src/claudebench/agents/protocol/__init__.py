@@ -1,0 +1,1 @@
+"""What passes between ClaudeBench and any agent: arguments, hook events, instructions and transcripts."""

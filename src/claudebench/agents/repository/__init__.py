@@ -1,0 +1,1 @@
+"""What hooks need to know about an agent's repository: its checkouts, and its setup and check commands."""

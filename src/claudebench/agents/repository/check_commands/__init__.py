@@ -1,0 +1,1 @@
+"""Detects the commands that set up and check a repository."""

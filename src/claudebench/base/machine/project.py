@@ -1,0 +1,119 @@
+"""A repository's merge queue settings: the target branch, and the setup and check commands.
+
+The user's choices are in `projects.toml`, beside the user's settings, where the guard protects them from agents.
+"""
+
+from __future__ import annotations
+
+import fcntl
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+import tomli
+
+from claudebench.base.machine.spelling import stored_path
+from claudebench.base.machine.workspace import names_file
+from claudebench.errors import SettingsError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, MutableMapping
+    from pathlib import Path
+
+
+class SandboxSettings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The user's sandbox settings for one repository. They can exist before any commands are saved.
+
+    Args:
+        sandbox: whether setup, agents, hooks and check run in a sandbox; None if the user has not been asked.
+        sandbox_read: further paths that programs in the sandbox can read. Each is absolute, or starts with `~`.
+        sandbox_write: further paths that they can read and write.
+        sandbox_variables: the names of variables that they get although these hold secrets.
+    """
+
+    sandbox: bool | None = None
+    sandbox_read: tuple[str, ...] = ()
+    sandbox_write: tuple[str, ...] = ()
+    sandbox_variables: tuple[str, ...] = ()
+
+
+class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The user's settings for one repository.
+
+    Args:
+        target: the branch for which the work is meant, such as `main`.
+        setup: the shell command that prepares a new worktree, or ''.
+        check: the shell command that a change must pass, or ''.
+        directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
+        remote: the Git remote on which workers of several machines share the landing branch, or ''.
+        timeout_s: the time limit for the setup command, and separately for the check.
+        verified: whether the commands have passed, or the user chose to have no check. Earlier versions saved guesses.
+        team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
+    """
+
+    target: str
+    setup: str = ""
+    check: str = ""
+    directory: str = ""
+    remote: str = ""
+    timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 1800
+    verified: bool = False
+    team_digest: str = ""
+
+
+def projects_file() -> Path:
+    """Return the path of `projects.toml`, which has a table for each main checkout."""
+    return names_file().with_name("projects.toml")
+
+
+def load(main_checkout: Path) -> Project | None:
+    """Return what the user chose for a repository, once its commands are saved. Raises `SettingsError`."""
+    settings = load_sandbox_settings(main_checkout)
+    return settings if isinstance(settings, Project) else None
+
+
+def load_sandbox_settings(main_checkout: Path) -> SandboxSettings:
+    """Return a repository's table, as a `Project` if it is complete. Raises `SettingsError` if the file is damaged."""
+    path = projects_file()
+    try:
+        table = tomli.loads(path.read_text(encoding="utf-8")).get(stored_path(str(main_checkout)), {})
+        has_only_sandbox_keys = isinstance(table, dict) and all(key.startswith("sandbox") for key in table)
+        return msgspec.convert(table, SandboxSettings if has_only_sandbox_keys else Project)
+    except (FileNotFoundError, NotADirectoryError):
+        return SandboxSettings()
+    except (OSError, ValueError) as error:
+        raise SettingsError(f"{path} cannot be used: {error}. Correct the file") from None
+
+
+def remember(main_checkout: Path, project: Project) -> None:
+    """Save a project, except its sandbox settings, which the user may have edited since. Raises `SettingsError`."""
+    with _editing_table(main_checkout) as table:
+        for key, value in msgspec.structs.asdict(project).items():
+            if key not in SandboxSettings.__struct_fields__:
+                table[key] = value
+
+
+def remember_sandbox(main_checkout: Path, *, is_on: bool) -> None:
+    """Save whether a repository uses the sandbox. Raises `SettingsError`."""
+    with _editing_table(main_checkout) as table:
+        table["sandbox"] = is_on
+
+
+@contextmanager
+def _editing_table(main_checkout: Path) -> Iterator[MutableMapping[str, object]]:
+    """Yield a repository's table, and save it after the block. The rest of the file stays, with its comments."""
+    import tomlkit  # noqa: PLC0415 - slow to import
+
+    path = projects_file().resolve()  # it may be a link into a repository of dotfiles
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with projects_file().with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            load(main_checkout)  # refuses a damaged file
+            document = tomlkit.parse(path.read_text(encoding="utf-8") if path.exists() else "")
+            yield document.setdefault(stored_path(str(main_checkout)), {})
+            temporary = path.with_suffix(".new")
+            temporary.write_text(document.as_string(), encoding="utf-8")
+            temporary.replace(path)
+    except OSError as error:
+        raise SettingsError(f"{path} cannot be written: {error.strerror}. Check its permissions") from None

@@ -1,0 +1,1 @@
+"""The commands of the general coordination server, one package for each subject."""

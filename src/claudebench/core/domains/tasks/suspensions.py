@@ -1,0 +1,82 @@
+"""A task waits without a worker: for a user (`task.ask`, `task.answer`), or for its parts (`task.split`)."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from claudebench.base.identity import SANDBOX_ROLE
+from claudebench.base.secrets.redaction import masked
+from claudebench.core.domains.tasks import model
+from claudebench.core.domains.tasks.examples import CLAIMED, HOLDER, LATER, example_task
+from claudebench.core.domains.tasks.store import TaskStore
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.resilience.policy import UNLIMITED
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.errors import Conflict, LimitReached, NotFound, Stale
+
+
+class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
+    question: Annotated[model.Message, Meta(description="What the user reads")]
+    kind: model.QuestionKind = "question"
+
+
+class TaskSplitRequest(model.HeldTaskRequest, kw_only=True):
+    parts: Annotated[list[model.NewTask], Meta(description="The parts, in order")]
+    sandboxed: Annotated[bool, Meta(description="Whether the parts also require the role `sandbox`")] = False
+
+
+@handler("task.ask", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
+    origin = context.origin(request.instance_id or "")
+    question = masked(request.question)
+    return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
+
+
+@handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")
+async def answer(request: model.TaskAnswerRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Answer the question of a task, which can then be claimed again. Question and answer are comments on it."""
+    if request.text:
+        request.text = masked(request.text)
+    return context.record_change(
+        await tasks.answer(context.origin(), request, context.identity.name_author(instance=""))
+    )
+
+
+@handler("task.split", right="work", consistency=Consistency.LINEARIZABLE, policy=UNLIMITED)
+async def split(request: TaskSplitRequest, context: Context, tasks: TaskStore) -> model.Task:
+    """Create 2 to 20 parts of a task, and release it until they are completed. This uses no attempt.
+
+    The parts have the type, roles, priority and limits of the task. They can be split, but their parts cannot.
+    They belong to the task's user. If another user's worker splits the task, they belong to that user instead, because
+    text that one user wrote must not run on another user's machine.
+    """
+    parts = [replace(part, text=masked(part.text)) for part in model.check_parts(request.parts)]
+    origin = context.origin(request.instance_id or "")
+    roles = [SANDBOX_ROLE] if request.sandboxed else []
+    change = await tasks.split(origin, request.number, request.fence, parts, context.identity, roles=roles)
+    return context.record_change(change)
+
+
+COMMANDS = (ask, answer, split)
+_ASK = {**HOLDER, "question": "For which version?"}
+_QUESTION = {"text": "For which version?", "kind": "question", "by": "worker-1", "at": LATER}
+_PARTS = {**HOLDER, "parts": [{"text": "List the changes"}, {"text": "Describe them", "after": ["#1"]}]}
+_ASKING = example_task(epoch=2, question=_QUESTION, at=LATER)
+_READY = example_task(epoch=2, at=LATER)
+EXAMPLES = {
+    "task.ask": CommandDocs((Example("a question", _ASK, _ASKING, given=CLAIMED),), errors=(NotFound, Stale)),
+    "task.answer": CommandDocs(
+        (Example("an answer", {"id": "t-1", "text": "2.1"}, _READY, given=(*CLAIMED, ("task.ask", _ASK))),),
+        errors=(NotFound, Conflict, Stale),
+    ),
+    "task.split": CommandDocs(
+        (Example("two parts", _PARTS, _READY | {"waitsFor": 2, "isSplit": True}, given=CLAIMED),),
+        errors=(NotFound, Stale, LimitReached),
+    ),
+}

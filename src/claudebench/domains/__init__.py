@@ -1,1 +1,0 @@
-"""What the system is about: one package for each domain."""

@@ -1,9 +1,0 @@
-"""The parts of the members domain."""
-
-from __future__ import annotations
-
-from claudebench.core.domain import Domain
-from claudebench.core.patterns.label import Pattern
-from claudebench.domains.members import members, task_tokens
-
-DOMAIN = Domain(name="members", pattern=Pattern.CENTRALIZED, modules=(members, task_tokens))

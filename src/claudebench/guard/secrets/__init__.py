@@ -1,1 +1,0 @@
-"""Removes secrets from a call before it is stored or shown."""

@@ -1,0 +1,1 @@
+"""The server's commands for `claudebench work`, one package for each subject."""

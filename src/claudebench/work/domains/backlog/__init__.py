@@ -1,0 +1,1 @@
+"""Issues as tasks, why a task waits, and what needs the user."""

@@ -1,0 +1,302 @@
+"""`problem.list`: what a user has to decide about, besides the approval of tool calls."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from itertools import chain
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+from claudebench.agents.domains.sessions.model import read_text_start
+from claudebench.agents.undo.model import Restorable
+from claudebench.core.domains.resilience.model import CIRCUIT_CAUSES
+from claudebench.core.domains.system.metrics import MetricsCollector
+from claudebench.core.domains.tasks.model import TaskQuestion
+from claudebench.core.domains.tasks.stored_task import read_question
+from claudebench.core.patterns.label import Consistency
+from claudebench.core.protection import ProtectionGap, ProtectionGaps
+from claudebench.core.rpc.command import handler
+from claudebench.core.rpc.command_docs import CommandDocs, Example
+from claudebench.core.rpc.context import Context
+from claudebench.core.store.script import LuaScript
+from claudebench.core.store.workspaces import AllWorkspaces, Workspaces
+from claudebench.work.review.waiting import ChangeGroup, ChangeTitle, MissingAgentQueue
+
+if TYPE_CHECKING:
+    from claudebench.core.store.connection import Connection
+
+PROBLEMS = LuaScript(__package__, "problems")
+SCRIPTS = (PROBLEMS,)
+
+
+class ListProblems(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
+    """A request for the problems of one workspace, or of all."""
+
+    all_workspaces: AllWorkspaces = False
+    limit: Annotated[int, Meta(ge=1, le=100, description="Maximum number of tasks of each kind and workspace")] = 20
+
+
+class FailedTask(msgspec.Struct, rename="camel", omit_defaults=True):
+    """A task that failed in the last 24 hours. Long texts and errors are cut off.
+
+    `instanceId` had it last. Only the operator can retry a dead letter.
+    """
+
+    workspace: str
+    id: str
+    text: str
+    instance_id: str
+    error: str
+    attempts: int
+    max_attempts: int
+    age_ms: int
+    dead_letter: bool
+    epoch: int
+    member: str = ""
+
+
+class AskingTask(msgspec.Struct, omit_defaults=True):
+    """A task that waits for `task.answer`."""
+
+    workspace: str
+    id: str
+    epoch: int
+    text: str
+    question: TaskQuestion
+    member: str = ""
+
+
+class OpenCircuit(msgspec.Struct, rename="camel"):
+    """A circuit that refuses calls. Probes begin in `probeInMs`; 0 means that they are running."""
+
+    workspace: str
+    circuit: str
+    state: Literal["open", "half_open"]
+    cause: str
+    probe_in_ms: int
+
+
+class FailedDeliveries(msgspec.Struct, rename="camel"):
+    """The number of dead letters of a consumer group. The group of a webhook is called `webhook.wh-1`."""
+
+    workspace: str
+    group: str
+    dead_letters: int
+
+
+class WorkerPause(msgspec.Struct, rename="camel"):
+    """A live worker that is paused, or has a paused program. `instance.set_pause` ends this."""
+
+    workspace: str
+    instance_id: str
+    reason: str
+
+
+class DestroyedWork(msgspec.Struct, rename="camel", omit_defaults=True):
+    """A tool call of the last 24 hours that has destroyed `what`. `undo.apply` and `undo.dismiss` settle it."""
+
+    workspace: str
+    age_ms: int
+    call: str
+    instance_id: str
+    summary: str
+    what: str
+    restorable: Annotated[Restorable, Meta(description="How much of it an undo restores")] = "all"
+    is_certain: Annotated[bool, Meta(description="False if the user or another program may have done it")] = True
+
+    @property
+    def verb(self) -> str:
+        return "destroyed" if self.is_certain else "may have destroyed"
+
+
+class SetAsideChange(msgspec.Struct, rename="camel", omit_defaults=True):
+    """A change that has left its series, and waits for `change.drop`, `change.reject` or `task.retry`."""
+
+    workspace: str
+    id: str
+    task_id: str
+    title: str
+    state: Literal["set_aside", "probably_merged"]
+    member: str = ""
+
+
+class RunNotice(msgspec.Struct, rename="camel"):
+    """The notice about a user's run that has ended in the last ten minutes. `atMs` is a Unix time."""
+
+    workspace: str
+    member: str
+    at_ms: int
+    text: str
+
+
+class Problems(msgspec.Struct, rename="camel"):
+    """The failed tasks, the latest first, the open circuits, groups with dead letters, pauses and questions.
+
+    `loss` describes the changes that the store has lost in any workspace, until the operator accepts that; else ''.
+    `changeGroups` counts the oldest 1,000 open changes of each workspace.
+    """
+
+    tasks: list[FailedTask]
+    circuits: list[OpenCircuit]
+    deliveries: list[FailedDeliveries]
+    pauses: list[WorkerPause]
+    asking: list[AskingTask]
+    loss: str
+    destroyed: list[DestroyedWork]
+    changes: list[SetAsideChange]
+    change_groups: list[ChangeGroup]
+    run_notices: list[RunNotice]
+    unserved: list[MissingAgentQueue]
+    unprotected: list[ProtectionGap]
+
+
+@dataclass(frozen=True, slots=True)
+class ProblemStore:
+    """Reads the open problems of a workspace from the store."""
+
+    connection: Connection
+
+    async def list(self, workspace: str, given_ms: str, limit: int) -> Problems:
+        """Read what needs the user's attention in a workspace. `given_ms` replaces the store's time in tests."""
+        reply = await self.connection.run(PROBLEMS, workspace, given_ms, limit)
+        tasks, circuits, groups, pauses, asking, lost, changes, change_groups, notices, unserved = reply
+        return Problems(
+            tasks=[_failed_task(workspace, *task) for task in tasks],
+            circuits=[
+                OpenCircuit(workspace, name.decode(), state.decode(), CIRCUIT_CAUSES.get(reason.decode(), ""), left_ms)
+                for name, state, left_ms, reason in circuits
+            ],
+            deliveries=[FailedDeliveries(workspace, group.decode(), count) for group, count in groups],
+            pauses=[WorkerPause(workspace, name.decode(), reason.decode()) for name, reason in sorted(pauses)],
+            asking=[
+                AskingTask(workspace, f"t-{n}", epoch, read_text_start(text), read_question(asked), member.decode())
+                for n, epoch, member, text, asked in asking
+            ],
+            loss="",
+            destroyed=[DestroyedWork(workspace, age_ms, *msgspec.json.decode(loss)) for age_ms, loss in lost],
+            changes=[SetAsideChange(workspace, *(field.decode() for field in change)) for change in changes],
+            change_groups=[_change_group(workspace, *group) for group in change_groups],
+            run_notices=[
+                RunNotice(workspace, member.decode(), at_ms, text.decode()) for member, at_ms, text in notices
+            ],
+            unserved=[
+                MissingAgentQueue(workspace, member.decode(), agent.decode(), f"t-{n}", count)
+                for member, agent, n, count in sorted(unserved)
+            ],
+            unprotected=[],  # gaps are not in the store
+        )
+
+
+def _change_group(workspace: str, member: bytes, stage: Any, count: int, oldest: list[list[bytes]]) -> ChangeGroup:
+    titles = [ChangeTitle(id_.decode(), title.decode()) for id_, title in oldest]
+    return ChangeGroup(workspace, member.decode(), stage.decode(), count, titles)
+
+
+def _failed_task(workspace: str, n: int, text: bytes, owner: bytes, error: bytes, *rest: Any) -> FailedTask:
+    """Convert a failed task from the reply of problems.lua. `n` is its number, and `owner` its last holder."""
+    attempts, max_attempts, age_ms, is_dead, epoch, member = rest
+    return FailedTask(
+        workspace=workspace,
+        id=f"t-{n}",
+        text=read_text_start(text),
+        instance_id=owner.decode(),
+        error=_read_error(error),
+        attempts=attempts,
+        max_attempts=max_attempts,
+        age_ms=age_ms,
+        dead_letter=bool(is_dead),
+        epoch=epoch,
+        member=member.decode(),
+    )
+
+
+def _read_error(stored: bytes) -> str:
+    """Return the text or the `message` of an error, else its JSON. The stored JSON can be truncated."""
+    if stored.startswith(b'"'):
+        return read_text_start(stored)
+    try:
+        error = msgspec.json.decode(stored)
+    except msgspec.DecodeError:
+        error = None
+    message = error.get("message") if isinstance(error, dict) else None
+    return message if isinstance(message, str) else stored.decode(errors="ignore")
+
+
+@handler("problem.list", right="read", consistency=Consistency.LINEARIZABLE, changes=False)
+async def list_(  # noqa: PLR0917 - a handler names its services
+    request: ListProblems,
+    context: Context,
+    problems: ProblemStore,
+    workspaces: Workspaces,
+    health: MetricsCollector,
+    gaps: ProtectionGaps,
+) -> Problems:
+    """List what a user decides about: lost work, failed tasks, open circuits, dead letters, pauses, questions."""
+    names = await workspaces.select(context.identity, context.workspace, all_workspaces=request.all_workspaces)
+    reports = await asyncio.gather(*(problems.list(name, context.given_ms, request.limit) for name in names))
+    tasks = chain.from_iterable(report.tasks for report in reports)
+    destroyed = chain.from_iterable(report.destroyed for report in reports)
+    return Problems(
+        tasks=sorted(tasks, key=lambda task: task.age_ms),
+        circuits=[circuit for report in reports for circuit in report.circuits],
+        deliveries=[group for report in reports for group in report.deliveries],
+        pauses=[pause for report in reports for pause in report.pauses],
+        asking=[task for report in reports for task in report.asking],
+        # The text can name any workspace, so a caller that is limited to some does not get it.
+        loss="" if context.identity.workspaces else health.health_checks["loss"](),
+        destroyed=sorted(destroyed, key=lambda work: work.age_ms),
+        changes=[change for report in reports for change in report.changes],
+        change_groups=[group for report in reports for group in report.change_groups],
+        run_notices=[notice for report in reports for notice in report.run_notices],
+        unserved=[queue for report in reports for queue in report.unserved],
+        unprotected=await gaps.find(names),
+    )
+
+
+COMMANDS = (list_,)
+EXAMPLES = {
+    "problem.list": CommandDocs(
+        (
+            Example(
+                "a task has failed",
+                {},
+                {
+                    "tasks": [
+                        {
+                            "workspace": "default",
+                            "id": "t-1",
+                            "text": "Publish the release",
+                            "instanceId": "worker-1",
+                            "error": "the tests failed",
+                            "attempts": 1,
+                            "maxAttempts": 1,
+                            "ageMs": 1200,
+                            "deadLetter": False,
+                            "epoch": 1,
+                        }
+                    ],
+                    "circuits": [],
+                    "deliveries": [],
+                    "pauses": [],
+                    "asking": [],
+                    "loss": "",
+                    "destroyed": [],
+                    "changes": [],
+                    "changeGroups": [],
+                    "runNotices": [],
+                    "unserved": [],
+                    "unprotected": [],
+                },
+                given=(
+                    ("task.create", {"text": "Publish the release", "maxAttempts": 1}),
+                    ("system.register", {"id": "worker-1", "roles": []}),
+                    ("task.claim", {"instanceId": "worker-1"}),
+                    ("task.fail", {"id": "t-1", "instanceId": "worker-1", "error": "the tests failed"}),
+                ),
+            ),
+        )
+    )
+}

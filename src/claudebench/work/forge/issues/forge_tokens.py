@@ -1,0 +1,35 @@
+"""Keeps the user's forge tokens from the programs of a task that has an issue or a pull request."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from claudebench.base.machine.forge_tokens import TOKEN_VARIABLES, withhold_tokens
+from claudebench.work.forge.issues.model import ISSUE_LABEL
+from claudebench.work.forge.issues.records import find_issue
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.model import list_names
+
+if TYPE_CHECKING:
+    from claudebench.work.merge_queue.records import ServerCall
+
+
+async def withhold_tokens_from_review(call: ServerCall) -> None:
+    """Stop passing on forge tokens if any task has an issue. A merge or a drop checks other tasks' changes too."""
+    if TOKEN_VARIABLES.intersection(os.environ):
+        page = await call("task.list", label=ISSUE_LABEL, limit=1)
+        if page["tasks"]:
+            withhold_tokens()
+
+
+async def withhold_tokens_for(call: ServerCall, task_id: str) -> str:
+    """Stop passing on forge tokens if a task is a forge's. Return a sentence about that, or '' if nothing changes."""
+    names = sorted(TOKEN_VARIABLES.intersection(os.environ))
+    if not names:
+        return ""
+    link = await find_issue(call, task_id) or await PullRequestRecords(call).find(task_id)
+    if not link:
+        return ""
+    withhold_tokens()
+    return f"{task_id} is for {link.repository}, so no program gets {list_names(names)} now"

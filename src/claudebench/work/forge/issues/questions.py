@@ -1,0 +1,136 @@
+"""Shows a task's question in a thread on the forge, and takes a writer's reply as the answer.
+
+The comment is the only record. Its key names the task and the epoch in which it asked, and its last line states
+whether the question is open. A thread has one open question at a time, so a reply cannot be meant for another one.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from claudebench.errors import Conflict, NotFound, Stale
+from claudebench.work.change import change_id_of
+from claudebench.work.forge.api.comments import find_own, own_key, write_comment
+from claudebench.work.forge.issues.comments import comment_heading, comment_key, to_task_comment
+from claudebench.work.forge.issues.model import PUSH_BLOCKED
+from claudebench.work.forge.markdown import to_markdown
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from claudebench.work.forge.api.model import Forge, ForgeComment, ForgeThread
+    from claudebench.work.merge_queue.records import ServerCall
+
+HEADINGS = {"question": "**ClaudeBench has a question.**", "no change": "**The agent has changed nothing.** It wrote:"}
+# Such questions name a secret's place, a CI file, or a command on the user's machine. Only the user can settle them.
+LOCAL_QUESTION = re.compile(
+    rf"claudebench (review allow|task takeover)|Nobody approved this call|{re.escape(PUSH_BLOCKED)}"
+)
+INVITATION = "_The next comment by somebody with write access goes to the agent as the answer._"
+QUESTION_KEY = re.compile(r"question/(?P<task>t-[1-9][0-9]{0,13})/(?P<change>[0-9a-f]+)/[0-9]+")
+ANSWER_MARKER = re.compile(r"<!-- answer:(\S+) -->\s*\Z")
+
+
+def public_question_key(task: Mapping[str, Any]) -> str:
+    """Return the key of the comment for a task's question, or '' unless it has one that may be published."""
+    question = task.get("question")
+    if not question or question["kind"] not in HEADINGS or LOCAL_QUESTION.search(question["text"]):
+        return ""
+    return f"question/{task['id']}/{change_id_of(task['id'], task['createdAt'])}/{task['epoch']}"
+
+
+def without_answers(comments: Sequence[ForgeComment]) -> list[ForgeComment]:
+    """Return a thread without the replies that have answered a question."""
+    markers = (ANSWER_MARKER.search(comment.body) for comment in comments if own_key(comment))
+    answers = {marker[1] for marker in markers if marker}
+    return [comment for comment in comments if comment_key(comment) not in answers]
+
+
+@dataclass(frozen=True, slots=True)
+class QuestionMirror:
+    """Keeps questions and their comments in step. `call` needs the user's token, and `mask` hides secrets.
+
+    `on_answer` receives each reply that has answered a question.
+    """
+
+    forge: Forge
+    call: ServerCall
+    mask: Callable[[str], str]
+    on_answer: Callable[[ForgeThread, ForgeComment], None] | None = None
+
+    async def sync(
+        self, thread: ForgeThread, tasks: Sequence[Mapping[str, Any]], comments: Sequence[ForgeComment]
+    ) -> list[ForgeComment]:
+        """Settle the thread's open question, and post the next one of `tasks`. Return the comments that are no answers.
+
+        The caller must hold the poller's pass lock.
+        """
+        comments = list(comments)
+        is_waiting = False
+        for index, comment in enumerate(comments):
+            task = await self._find_asker(comment)
+            if not task:
+                continue
+            if ending := await self._settle(thread, task, own_key(comment), comments[index + 1 :]):
+                body = comment.body.rstrip().removesuffix(INVITATION) + ending
+                comments[index] = await self.forge.edit_comment(comment.id, body)
+            else:
+                is_waiting = True
+        if not is_waiting:
+            await self._post_next(thread, tasks, comments)
+        return without_answers(comments)
+
+    async def _find_asker(self, comment: ForgeComment) -> dict[str, Any] | None:
+        """Return the task whose question a comment shows as open."""
+        key = QUESTION_KEY.fullmatch(own_key(comment))
+        if not key or not comment.body.rstrip().endswith(INVITATION):
+            return None
+        try:
+            task: dict[str, Any] = await self.call("task.get", id=key["task"])
+        except NotFound:
+            return None
+        is_from_this_server = change_id_of(task["id"], task["createdAt"]) == key["change"]
+        return task if is_from_this_server else None
+
+    async def _settle(
+        self, thread: ForgeThread, task: Mapping[str, Any], key: str, later: Sequence[ForgeComment]
+    ) -> str:
+        """Answer a question with the first reply. Return the comment's new last line, or '' while it is open."""
+        is_open = public_question_key(task) == key
+        reply = next(filter(to_task_comment, later), None)
+        if is_open and not reply:
+            return ""
+        # The task has the reply already if a worker was killed before it could edit the comment.
+        if reply and (await self._answer(task, reply) if is_open else _has_received(task, reply)):
+            if self.on_answer:
+                self.on_answer(thread, reply)
+            return f"_Answered by `{reply.author.login}` below._ <!-- answer:{comment_key(reply)} -->"
+        if task["status"] == "cancelled":
+            return "_The task was cancelled, so this needs no answer._"
+        return "_Answered in ClaudeBench._"
+
+    async def _answer(self, task: Mapping[str, Any], reply: ForgeComment) -> bool:
+        answer = to_task_comment(reply)
+        assert answer
+        try:
+            await self.call("task.answer", id=task["id"], epoch=task["epoch"], text=answer.text)
+        except (Conflict, Stale):  # the user or another worker was faster
+            return _has_received(await self.call("task.get", id=task["id"]), reply)
+        return True
+
+    async def _post_next(
+        self, thread: ForgeThread, tasks: Sequence[Mapping[str, Any]], comments: Sequence[ForgeComment]
+    ) -> None:
+        for task in tasks:
+            key = public_question_key(task)
+            if key and not find_own(comments, key):
+                question = task["question"]
+                paragraphs = [HEADINGS[question["kind"]], to_markdown(self.mask(question["text"])), INVITATION]
+                await write_comment(self.forge, thread, key, "\n\n".join(paragraphs))
+                return
+
+
+def _has_received(task: Mapping[str, Any], reply: ForgeComment) -> bool:
+    return any(comment["text"].startswith(comment_heading(reply)) for comment in task.get("comments", ()))

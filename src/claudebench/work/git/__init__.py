@@ -1,0 +1,1 @@
+"""Runs Git, and reads its commits, diffs and LFS files."""

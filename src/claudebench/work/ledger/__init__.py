@@ -1,0 +1,1 @@
+"""The Lua about changes, issues and pull requests that several domains share."""

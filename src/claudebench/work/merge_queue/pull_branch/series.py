@@ -1,0 +1,269 @@
+"""The merge queue of one pull request. All its differences from the landing branch's queue are here.
+
+For `BatchLander`, the series is always empty, and its target is the trial merge of `branch_history.py`. So nothing is
+evicted or found to be merged: the forge decides what is merged, and the branch moves only for a new revision.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from claudebench.errors import Stale
+from claudebench.work.change import ChangeState
+from claudebench.work.merge_queue.history import read_commits
+from claudebench.work.merge_queue.merged import find_merged
+from claudebench.work.merge_queue.pull_branch.history import BranchHistory, TrialMerge
+from claudebench.work.merge_queue.pull_branch.model import PullRequestRecord, branch_of
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.merge_queue.pull_branch.refs import PullBranchRefs
+from claudebench.work.merge_queue.queue import MergeQueue, RevisionsRefused
+from claudebench.work.merge_queue.refs import SeriesBlocked, SeriesEnded
+from claudebench.work.merge_queue.view import SeriesChange, SeriesView
+from claudebench.work.model import CheckResult
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.change import ChangeOutcome, ChangeRecord
+    from claudebench.work.merge_queue.history import SeriesCommit
+    from claudebench.work.merge_queue.plan import CheckedSeries
+    from claudebench.work.merge_queue.queue import NewRevision, QueueReporter
+    from claudebench.work.merge_queue.records import ServerCall
+    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
+
+TRIALS_MAX = 100  # the latest ones, on which the worktrees of running tasks can be based
+
+
+@dataclass(slots=True, kw_only=True)
+class PullBranchView(SeriesView):
+    """A pull request's series. `tips.target` and `tips.landed` are both the commit of `trial`."""
+
+    pull_request: PullRequestRecord
+    trial: TrialMerge
+
+    @property
+    def has_only_own_commits(self) -> bool:
+        """Whether workers have written every commit. Only the ids prove that, because an amend keeps the trailer."""
+        recorded = {commit for record in self.records.values() for commit in record.commits}
+        return all(commit.id in recorded and not commit.is_merge for commit in self.trial.commits)
+
+    def find_rewritable(self, change_id: str) -> SeriesCommit | None:
+        """Return a change's first commit on the branch, unless somebody else has pushed to it."""
+        commits = [commit for commit in self.trial.commits if commit.change_id == change_id]
+        return commits[0] if commits and self.has_only_own_commits else None
+
+    def group_submitted(self, commits: Sequence[SeriesCommit]) -> list[SeriesChange]:
+        """Return the changes of this series' tasks among some commits. Anybody can write another trailer."""
+        submitted = [
+            commit
+            for commit in commits
+            if commit.change_id in self.records and commit.revision <= self.records[commit.change_id].revision
+        ]
+        return list(self.group(submitted).values())
+
+
+class PullRequestQueue(MergeQueue):
+    """The series of one pull request. `is_open` queries the forge, and returns None if that is not possible."""
+
+    refs: PullBranchRefs
+    holds_ci_files = True
+
+    def __init__(
+        self,
+        worktrees: Worktrees,
+        client: AsyncClient,
+        reporter: QueueReporter,
+        call: ServerCall,
+        *,
+        series: str,
+        is_open: Callable[[PullRequestRecord], Awaitable[bool | None]],
+    ) -> None:
+        self._series = series
+        super().__init__(worktrees, client, reporter, call)
+        self.history = BranchHistory(self.git, self.replayer, self.refs.branch, self.project.target)
+        self._pull_requests = PullRequestRecords(call)
+        self._is_open = is_open
+        self._trials: dict[tuple[str, str], TrialMerge] = {}  # by head and target, in order of use
+
+    def _create_refs(self, reporter: QueueReporter) -> PullBranchRefs:
+        return PullBranchRefs(self.git, self.checkout.common_dir, self.project, reporter.announce, self._series)
+
+    async def read(self, *, strict: bool = True, target: str = "") -> PullBranchView:
+        """Return the series without waiting for the turn."""
+        async with self._publishing:
+            # A landing is recorded after its push. So in this order, a missing branch has been deleted.
+            pull_request = await self._read_pull_request()
+            series, records = await self.records.list_open(self._series)
+            tips = await self.refs.read(strict=strict)
+            key = (tips.published, target or tips.target)
+            trial = self._trials.pop(key, None) or await self.history.try_merge(*key, series.bases)
+            self._trials[key] = trial
+            if len(self._trials) > TRIALS_MAX:
+                del self._trials[next(iter(self._trials))]
+        if not self.screener.is_loaded:
+            await self.screener.load_values()
+        self.checks.published_digest = series.passed
+        tips = tips._replace(landed=trial.commit, target=trial.commit)
+        return PullBranchView(tips=tips, series=series, records=records, pull_request=pull_request, trial=trial)
+
+    async def _read_pull_request(self) -> PullRequestRecord:
+        pull_request = await self._pull_requests.find(self._series)
+        if not pull_request or not pull_request.is_active:
+            raise SeriesEnded("its pull request is merged or closed")
+        return pull_request
+
+    async def require_open(self, view: PullBranchView) -> None:
+        """Raise `SeriesEnded` or `SeriesBlocked` unless the branch can take more work. The server may not know yet."""
+        pull_request = view.pull_request
+        trial = view.trial
+        if not pull_request.number:
+            if not trial.head and any(record.is_in_series for record in view.records.values()):
+                raise SeriesBlocked(
+                    f"{self.refs.branch} was deleted on {self.project.remote}. Restore it there and answer, "
+                    f"or give up its work: claudebench review drop {pull_request.task_id}"
+                )
+            return
+        if not trial.head:
+            raise SeriesEnded("its pull request's branch is deleted")
+        is_open = await self._is_open(pull_request)
+        if is_open is None:
+            is_open = not await self._looks_merged(trial)
+        if not is_open:
+            raise SeriesEnded("its pull request seems to be merged or closed")
+
+    async def _looks_merged(self, trial: TrialMerge) -> bool:
+        if not trial.merged.conflicts:
+            return trial.merged.tree == await self.replayer.tree_of(trial.target)
+        commits = [commit for commit in trial.commits if commit.has_one_parent]
+        return (await find_merged(self.git, commits, trial.target)).has_copies(commits)
+
+    async def tip(self) -> str:
+        """Return the trial merge. It can have conflicts and fail the check, which the next revision must repair."""
+        view = await self.read()
+        if _list_unrecorded(view):
+            await self._record_missed_landings()
+        await self.require_open(view)
+        if not view.trial.head and not self.is_repairing_target:
+            await self.planner.require_passing_target(view.trial.target, trusts_earlier_pass=True)
+        return view.trial.commit
+
+    async def _record_missed_landings(self) -> None:
+        """Wait for the turn, and record the landings that the server has missed."""
+        while True:
+            with suppress(Stale):  # another worker has taken the turn
+                async with self.take_turn():
+                    return
+
+    def has_unchecked_work(self, tip: str) -> bool:
+        """Return whether a tip has the branch's commits, which reviewers and the target can have broken."""
+        return any(trial.commits for trial in self._trials.values() if trial.commit == tip)
+
+    def list_conflicts(self, tip: str) -> list[str]:
+        """Return the files in which the branch conflicts with the target at a tip."""
+        return next((trial.merged.conflicts for trial in self._trials.values() if trial.commit == tip), [])
+
+    async def choose_hook_base(self, base: str) -> str:
+        """Return the target instead of a trial merge, which can have markers in the hooks' own configuration."""
+        return await self.history.find_target_in(base) or base
+
+    async def is_up_to_date(self, view: SeriesView) -> bool:  # noqa: ARG002
+        """Return True, because a moved target is no reason to push."""
+        return True
+
+    async def recheck_base(self, view: SeriesView, task_id: str) -> bool:  # noqa: ARG002
+        """Return True unless the target alone fails. A revision must also repair the rest of its branch."""
+        assert isinstance(view, PullBranchView)
+        await self.planner.require_passing_target(view.trial.target)
+        return True
+
+    async def read_removed(self, change: ChangeRecord) -> list[SeriesCommit]:
+        """Return a change's work that came too late for its task's previous pull request."""
+        previous_series = (await self._read_pull_request()).previous
+        if not previous_series:  # it was evicted from the landing branch
+            return await super().read_removed(change)
+        await self.refs.fetch_saved(branch_of(previous_series))
+        previous = await self._pull_requests.find(previous_series)
+        if previous and change.merged_revision and change.commits:
+            ids = (change.commits[-1], previous.head)
+            await self.refs.fetch_head(previous.number)
+            if await self.history.has_commits(*ids):
+                # A folded commit would keep whatever its correction has deleted.
+                return [await self.history.extract_correction(*ids, self.refs.target_ref)]
+        commits = await read_commits(self.git, change.commits)
+        return [commit for commit in commits if commit.revision > change.merged_revision]
+
+    async def delete_restored(self, change: ChangeRecord, worktree: Worktree) -> None:
+        """Delete the previous pull request's branch, once its late work has landed here."""
+        pull_request = await self._pull_requests.find(self._series)
+        if not pull_request or not pull_request.previous:
+            await super().delete_restored(change, worktree)
+        elif change.commits and worktree.files.record.restored:
+            await self.refs.delete_saved(branch_of(pull_request.previous), change.commits[-1])
+
+    async def record_findings(self) -> PullBranchView:
+        """Record the landings of a worker that was killed after its push, and return the view. This needs the turn."""
+        view = await self.read()
+        if not _list_unrecorded(view):
+            return view
+        is_as_pushed = await self.checks.digest(view.trial.head) == view.series.passed
+        check = await self.checks.find_pass(view.trial.head) or CheckResult("unchecked")
+        for change in _list_unrecorded(view):
+            outcome = await self.describe_landing(_for_review(change, view.trial.fork), check, agent="")
+            own_ids = {commit.id for commit in change.commits if commit.revision == change.revision and is_as_pushed}
+            await self.records.record([_with_own_commits(outcome, change, own_ids)])
+        return await self.read()
+
+    async def publish(self, view: SeriesView, series: CheckedSeries, new: Sequence[NewRevision] = ()) -> None:
+        """Push the tree that has passed, as `MergeQueue.publish` does. `series` has only the new revisions."""
+        assert isinstance(view, PullBranchView)
+        self.on_pass(series.check)
+        trial = view.trial
+        new_by_id = {revision.claim["id"]: revision for revision in new}
+        follow_ups = {change_id: revision.follow_up_message for change_id, revision in new_by_id.items()}
+        if view.has_only_own_commits:
+            written = await self.history.rebase(trial, series.commits, follow_ups)
+            commits = written
+        else:
+            written = await self.history.append(trial, series.commits, follow_ups)
+            commits = [*trial.commits, *written]
+
+        latest = await self.read()  # the check took time, and more revisions may have been queued during the turn
+        landings = []
+        for change in latest.group_submitted(commits):
+            outcome = change.outcome(ChangeState.LANDED)
+            if revision := new_by_id.get(change.id):
+                outcome = await self._describe_new(_for_review(change, trial.target), series.check, revision)
+            landings.append(_with_own_commits(outcome, change, {commit.id for commit in written}))
+        await self.require_open(latest)
+
+        top = commits[-1].id
+        async with self._publishing:
+            # This comes before the push, so that the next worker recognises the commits as ours after a kill.
+            await self.records.record([], passed=await self.checks.digest(top))
+            if refused := await self.records.confirm([revision.claim for revision in new], base=trial.target):
+                raise RevisionsRefused(refused)
+            await self.refs.swap(trial.head, top)
+            await self.records.record(landings)
+
+
+def _list_unrecorded(view: PullBranchView) -> list[SeriesChange]:
+    changes = view.group_submitted(view.trial.commits)
+    return [change for change in changes if change.revision > change.record.landed_revision]
+
+
+def _for_review(change: SeriesChange, target: str) -> SeriesChange:
+    """Return a change without its merges, whose diffs would show the target's work."""
+    commits = [commit for commit in change.commits if not commit.is_merge]
+    return change._replace(commits=commits or [replace(change.commits[-1], parent=target)])
+
+
+def _with_own_commits(outcome: ChangeOutcome, change: SeriesChange, new_ids: set[str]) -> ChangeOutcome:
+    """Return an outcome that names only commits which workers have written, because those may be rewritten."""
+    own_ids = new_ids.union(change.record.commits)
+    commits = [commit.id for commit in change.commits if commit.id in own_ids]
+    return msgspec.structs.replace(outcome, revision=change.revision, commits=commits)

@@ -1,0 +1,1 @@
+"""How `claudebench work` starts each coding agent, reads its output, and confines it."""

@@ -1,0 +1,1 @@
+"""The preset of the agent in `agents/adapters/copilot/`."""

@@ -1,0 +1,58 @@
+"""What Copilot CLI needs in the sandbox of `claudebench work`.
+
+It could also log in with GH_TOKEN, GITHUB_TOKEN or its stored login. All three can usually push, so they stay outside.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.agents.adapters.copilot.settings import AGENT
+from claudebench.agents.setup.settings_files import user_folder
+from claudebench.work.presets.sandbox.needs import (
+    SandboxNeeds,
+    find_paths,
+    read_json,
+    select_our_server,
+    select_variables,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+READABLE = "hooks skills agents instructions extensions installed-plugins"
+KEYS = r"COPILOT_GITHUB_TOKEN|COPILOT_PROVIDER_\w+"
+STATE = ("trustedFolders", "installedPlugins", "firstLaunchAt", "model")
+NO_TOKEN = (
+    "the keyring, its stored login and GH_TOKEN stay outside, because it could push with them; "  # noqa: S105
+    'set COPILOT_GITHUB_TOKEN to a fine-grained token that has only the permission "Copilot Requests"'
+)
+
+
+def find_needs(home: Path, _command: Sequence[str]) -> SandboxNeeds:
+    """Return the files and variables of Copilot CLI."""
+    folder = user_folder(AGENT, home)
+    # Copilot unpacks its own code into its cache, so no run may leave anything there.
+    caches = Path(os.environ.get("XDG_CACHE_HOME") or home / ".cache")
+    cache = Path(os.environ.get("COPILOT_CACHE_HOME") or caches / "copilot")
+    settings = read_json(folder / "settings.json")
+    servers = select_our_server(read_json(folder / "mcp-config.json"))
+    state = {name: value for name, value in read_json(folder / "config.json").items() if name in STATE}
+    keys = select_variables([KEYS])
+    return SandboxNeeds(
+        folders=[folder, cache],
+        settings={
+            folder / "settings.json": json.dumps(settings),
+            folder / "mcp-config.json": json.dumps({"mcpServers": servers}),
+        },
+        state={folder / "config.json": json.dumps(state)},
+        instructions=find_paths(folder, "*.md"),
+        readable=[*find_paths(folder, READABLE), *find_paths(cache, "pkg/*/[0-9]*"), home / ".agents/skills"],
+        hooks=[settings.get("hooks"), *map(read_json, find_paths(folder, "hooks/*.json"))],
+        conversations=folder / "session-state",
+        variables={**keys, "COPILOT_CACHE_HOME": str(cache), "COPILOT_AUTO_UPDATE": "false"},
+        login_problem="" if keys else NO_TOKEN,
+    )

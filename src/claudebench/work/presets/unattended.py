@@ -1,0 +1,218 @@
+"""Runs coding agents in a worker, with a preset or with the user's custom command, and only under the guard."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from contextlib import ExitStack, contextmanager, suppress
+from copy import copy
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path, PurePath
+from typing import TYPE_CHECKING
+
+from claudebench.agents.doctor.checks import find_guard_problem
+from claudebench.agents.doctor.supported import AGENTS
+from claudebench.agents.doctor.versions import find_version_problem
+from claudebench.agents.protocol.arguments import SHELLS, check_command, require_program
+from claudebench.base.agent_choice import AGENT_ALIASES, AgentChoice, parse_agent, split_agent
+from claudebench.base.known_agents import KNOWN_AGENTS
+from claudebench.errors import SettingsError
+from claudebench.work.presets.sandbox.access import provide_access
+from claudebench.work.presets.sandbox.storage import create_conversation_folder
+from claudebench.work.programs.program import CannotConfine, Program, Unguarded
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from claudebench.client.worker.job import OutputText
+    from claudebench.work.presets.preset import Preset
+    from claudebench.work.programs.program import Assignment, Ending, Launch
+    from claudebench.work.programs.sandbox.policy import SandboxAccess
+    from claudebench.work.programs.sandbox.sandbox import Sandbox
+
+PRESETS: dict[str, Preset] = {
+    name: import_module(f"{agent.preset_package}.unattended").PRESET for name, agent in KNOWN_AGENTS.items()
+}
+ERROR_CHARACTERS_MAX = 500
+# No agent has an error code for a wrong model. A message that this misses counts as an ordinary failure.
+_MODEL_ERROR = re.compile(
+    r"(?i)model.{0,300}not[ _]?(found|exist|available)|(unknown|invalid|unsupported) model"
+    r"|model (is not supported|identifier is invalid|unavailable)|requested entity was not found"
+)
+_LAUNCHERS = SHELLS | {"env", "nice", "nohup", "timeout", "stdbuf", "caffeinate", "node", "npx", "bunx"}
+
+
+class AgentProgram(Program):
+    """A coding agent that a worker runs. With `is_custom`, the user wrote the command, and its output is unchanged."""
+
+    def __init__(self, agent: str, name: str, command: Sequence[str], *, is_custom: bool = False) -> None:
+        super().__init__(command)
+        self.agent = agent
+        self.name = name
+        self.url = ""  # the server that must guard the agent; set by the module's `require_guard`
+        self._preset = PRESETS[agent]
+        self._is_custom = is_custom
+        self.has_hooks = not is_custom  # a custom command need not begin a session
+        self.reads_prompt = not is_custom
+        self.model = ""
+        self.choice = None if is_custom else AgentChoice(KNOWN_AGENTS[agent].program)
+
+    def with_model(self, model: str) -> AgentProgram:
+        """Return a copy that uses another model, and has it in its name."""
+        program = copy(self)
+        program.model = model
+        program.choice = AgentChoice(KNOWN_AGENTS[self.agent].program, model)
+        program.name = str(AgentChoice(split_agent(self.name).agent, model))
+        return program
+
+    def launch(self, assignment: Assignment) -> Launch:
+        """Return the command, input and variables for one run. Raise Unguarded if the guard would not check it."""
+        self.require_guard(assignment.directory)
+        if self._is_custom:
+            return self._preset.launch_custom(super().launch(assignment), [*self.command], assignment)
+        return self._preset.launch([*self.command, *self._preset.model_arguments(self.model)], assignment)
+
+    @contextmanager
+    def sandbox_access(self, sandbox: Sandbox, assignment: Assignment) -> Iterator[SandboxAccess]:
+        """Yield the agent's settings, its login and the task's conversations, or raise `CannotConfine`."""
+        module = import_module(f"{KNOWN_AGENTS[self.agent].preset_package}.sandbox")
+        conversations = create_conversation_folder(self.agent, assignment.task, sandbox.worktree)
+        with ExitStack() as run:
+            try:
+                needs = module.find_needs(Path.home(), [*self.command, *self._preset.model_arguments(self.model)])
+                needs = replace(needs, settings=needs.settings | needs.find_local_settings(sandbox.checkouts[0]))
+                access = run.enter_context(provide_access(needs, sandbox.folder / "agent", conversations))
+            except ValueError as error:
+                raise CannotConfine(f"{self.name} cannot run in the sandbox: {error}") from None
+            yield access
+
+    def read(self, line: str, ending: Ending) -> list[OutputText]:
+        """Record the event in an output line in `ending`, and return the texts to show for it."""
+        with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):  # not a known event
+            pieces = [piece for piece in self._preset.read(json.loads(line), ending) if piece.text.strip()]
+            if not self._is_custom:
+                return pieces
+        return super().read(line, ending)
+
+    def finish(self, ending: Ending, assignment: Assignment) -> None:
+        """Complete the result of a run that has exited. An error or a usage limit makes its exit code non-zero."""
+        self._preset.finish(ending, assignment)
+        if ending.error or ending.limit_resets_at is not None:  # some agents exit with 0 then
+            ending.code = ending.code or 1
+        if self.model and ending.code and ending.limit_resets_at is None:
+            ending.model_error = _find_model_error(ending)
+
+    def require_guard(self, directory: Path) -> None:
+        """Raise Unguarded unless the server at `url` would check the calls of the agent in a directory."""
+        if switch := self._find_hook_switch():
+            raise Unguarded(f"{self.name} would not be guarded: {switch} switches its hooks off; remove it")
+        if problem := find_guard_problem(self.agent, self.command, directory, self.url):
+            raise Unguarded(f"{self.name} would not be guarded: {problem}")
+
+    def _find_hook_switch(self) -> str:
+        """Return the option or environment variable that would disable the agent's hooks, or ''."""
+        switches = self._preset.switches
+        if self._is_custom:
+            # These variables point the agent to other settings, which nobody has checked.
+            folder_variables = "|".join(["HOME", *KNOWN_AGENTS[self.agent].folder_variables])
+            if match := re.search(rf"(?<![\w-])(({folder_variables})=\S*|{switches})", " ".join(self.command)):
+                return match[0]
+        for name, value in os.environ.items():
+            if match := re.match(switches, f"{name}={value}"):
+                return match[0]
+        return ""
+
+
+def _find_model_error(ending: Ending) -> str:
+    """Return the line in which a failed agent reports that it cannot use its model, or ''."""
+    # Once a conversation has begun, the output also has the model's own words, which can be about anything.
+    text = ending.error if ending.conversation else f"{ending.error}\n{ending.output}"
+    lines = (line.strip()[:ERROR_CHARACTERS_MAX] for line in text.splitlines())
+    return next(filter(_MODEL_ERROR.search, lines), "")
+
+
+def find_programs(names: Sequence[str]) -> list[Program]:
+    """Return the presets for these names, each an `AGENT[:MODEL]`, or for all installed agents.
+
+    Raises:
+        SettingsError: a name is unknown, or a named agent or every agent is not installed.
+    """
+    programs: dict[str, Program] = {}
+    for name in names or AGENTS:
+        try:
+            choice = parse_agent(name)
+        except ValueError as error:
+            raise SettingsError(str(error)) from None
+        agent = AGENTS[AGENT_ALIASES[choice.agent].name]
+        if agent.name == "opencode":
+            # Use `opencode2` if the user names it, or if it is the only version installed.
+            version_2 = agent._replace(program="opencode2")
+            is_named = split_agent(name).agent == version_2.program
+            if is_named or (version_2.find_program() and not agent.find_program()):
+                agent = version_2
+        if names or agent.find_program():
+            path = require_program(agent.find_program() or agent.program)
+            command = [path, *PRESETS[agent.name].options(path)]
+            program = AgentProgram(agent.name, agent.program, command).with_model(choice.model)
+            programs[program.name] = program
+    if not programs:
+        supported = ", ".join(agent.program for agent in AGENTS.values())
+        raise SettingsError(f"no coding agent was found; install one of {supported}, or name a program after --")
+    return list(programs.values())
+
+
+def wrap_command(command: Sequence[str]) -> Program:
+    """Return the program for the user's custom command. An agent is also recognised behind `env`, `npx` or `sh -c`.
+
+    Raises:
+        SettingsError: as `check_command`.
+    """
+    words = " ".join(command).split() if PurePath(command[0]).name in _LAUNCHERS else command[:1]
+    for word in words:
+        name = re.sub(r"(\.js|@.*)$", "", PurePath(word).name)  # as in `codex.js` or `codex@latest`
+        if name in AGENT_ALIASES:
+            return AgentProgram(AGENT_ALIASES[name].name, name, check_command(command), is_custom=True)
+    return Program(check_command(command))
+
+
+def require_guard(program: Program, directory: Path, url: str) -> bool:
+    """Check that an agent is guarded, and return True. Return False for a program that is not an agent.
+
+    The program keeps `url`, and repeats the check in the directory of each run.
+
+    Raises:
+        Unguarded: the server at `url` would not check its calls.
+    """
+    if not isinstance(program, AgentProgram):
+        return False
+    program.url = url
+    program.require_guard(directory)
+    return True
+
+
+def list_version_problems(programs: Sequence[Program]) -> list[str]:
+    """Return a warning for each agent that is too old. An agent behind a launcher such as `npx` is not checked."""
+    agents_by_path = {
+        program.command[0]: program.agent
+        for program in programs
+        if isinstance(program, AgentProgram) and PurePath(program.command[0]).name not in _LAUNCHERS
+    }
+    problems = (find_version_problem(agent, path) for path, agent in agents_by_path.items())
+    return list(filter(None, problems))
+
+
+def resume_interactively(name: str, conversation: str, directory: Path, url: str) -> Program:
+    """Return the program that opens a conversation in a terminal. `name` is its agent, such as `claude:haiku`.
+
+    Raises:
+        SettingsError: the agent is unknown or not installed.
+        Unguarded: the server at `url` would not check its calls in the directory.
+    """
+    (program,) = find_programs([name])
+    preset = PRESETS[program.agent]
+    path = program.command[0]
+    program.command = [path, *preset.interactive_arguments(path, conversation, split_agent(name).model)]
+    require_guard(program, directory, url)
+    return program

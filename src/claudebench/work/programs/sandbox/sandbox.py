@@ -1,0 +1,168 @@
+"""The sandbox of one worktree: its private folders, and what its programs can reach.
+
+shop.worktrees/.sandbox/t-17/home       appears as the home directory
+shop.worktrees/.sandbox/t-17/git        appears as the repository's `.git`
+shop.worktrees/.sandbox/caches/tasks    appears as `~/.cache`; the check has its own
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from claudebench.base.machine.files import read_small
+from claudebench.base.machine.membership import URL_FILE, find_membership
+from claudebench.errors import SettingsError
+from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
+from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
+from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
+from claudebench.work.programs.sandbox.installations import find_installations, follow_links
+from claudebench.work.programs.sandbox.policy import Mount, SandboxAccess
+from claudebench.work.programs.sandbox.sanitising import WorktreeSanitiser
+from claudebench.work.programs.sandbox.toolchains import ToolFolders, find_tool_access
+from claudebench.work.programs.sandbox.user_paths import list_private_folders, read_user_mounts
+from claudebench.work.programs.sandbox.variables import drop_secrets
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+
+    from claudebench.base.machine.project import Project
+    from claudebench.work.programs.sandbox.git_view import GitView
+
+TEMPORARY_VARIABLES = ("TMPDIR", "TMP", "TEMP")
+
+
+def sandbox_folder(worktree: Path) -> Path:
+    """Return the folder with the private files of a worktree's sandbox."""
+    return worktree.parent / SANDBOXES / worktree.name
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sandbox:
+    """The sandbox of a worktree whose lock this process holds. `checkouts` are the user's, the main one first."""
+
+    worktree: Path
+    checkouts: tuple[Path, ...]
+    repository: GitView
+    project: Project
+
+    @property
+    def folder(self) -> Path:
+        """A folder that no sandbox sees, and that is deleted with the worktree."""
+        return sandbox_folder(self.worktree)
+
+    @property
+    def home(self) -> Path:
+        """The private home directory. Its content is hostile."""
+        return self.folder / "home"
+
+    @property
+    def cache(self) -> Path:
+        """The download cache. Code runs from it, so no agent can write the check's. Its content is hostile."""
+        return SandboxCaches(self.worktree.parent).folder / ("check" if self.worktree.name == "check" else "tasks")
+
+    @property
+    def token_paths(self) -> dict[str, Any]:
+        """The paths for `task.create_token`. The server trusts these, and no path that a sandboxed program names."""
+        return {"worktree": str(self.worktree), "checkout": str(self.checkouts[0])}
+
+    @property
+    def setup_inputs(self) -> tuple[object, ...]:
+        """What a setup's result depends on, besides the command and the files."""
+        project = self.project
+        generation = SandboxCaches(self.worktree.parent).generation
+        return (project.sandbox_read, project.sandbox_write, project.sandbox_variables, generation)
+
+    def mount_scripts(self, paths: Iterable[Path]) -> list[Mount]:
+        """Return read-only mounts for scripts that the user has chosen, unless a sandbox can have redirected them."""
+        writable = [Path(path).expanduser().resolve() for path in self.project.sandbox_write]
+        excluded = [*list_private_folders(self.checkouts[0]), *writable]
+        return [Mount(path, path) for path in paths if follow_links(path, excluded)]
+
+    def create_folders(self) -> None:
+        """Create the private folders, unless they exist."""
+        self.folder.parent.mkdir(0o700, exist_ok=True)
+        self.home.mkdir(parents=True, exist_ok=True)
+        self.cache.mkdir(parents=True, exist_ok=True)
+        if os.geteuid() == 0:  # a program could leave a setuid file for other users
+            self.worktree.parent.chmod(0o700)
+            self.repository.git_dir.chmod(0o700)
+
+    async def prepare(
+        self, environment: Mapping[str, str], program: str, *, can_move_refs: bool = False
+    ) -> SandboxAccess:
+        """Return the mounts and the complete environment for one run. Raises `SandboxNotStarted`.
+
+        Refs are discarded after the run. An agent cannot move them, because it would lose what it has stashed.
+        """
+        self.create_folders()
+        # As a mount, the file cannot be changed to lead the user's git to a repository with hostile settings.
+        pointer = self.folder / "git-pointer"
+        pointer.write_bytes(b"gitdir: " + bytes(self.repository.git_dir) + b"\n")
+        own_mounts = [
+            Mount(self.home, Path.home(), is_writable=True),
+            Mount(self.cache, Path.home() / ".cache", is_writable=True),
+            Mount(self.worktree, self.worktree, is_writable=True),
+            *await self.repository.create(self.folder / "git", can_move_refs=can_move_refs),
+            *_mount_server_certificate(),
+        ]
+        if not (self.worktree / ".git").is_dir():  # hooks have a directory there
+            own_mounts.append(Mount(pointer, self.worktree / ".git"))
+        temporary = {name: "/tmp" for name in TEMPORARY_VARIABLES if name in environment}  # noqa: S108 - private
+        from_user = await asyncio.to_thread(self._find_user_access, environment, program)
+        return from_user + SandboxAccess(own_mounts, temporary)
+
+    @asynccontextmanager
+    async def mounted(self, mounts: Sequence[Mount]) -> AsyncIterator[list[str]]:
+        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards."""
+
+        def build() -> list[str]:
+            tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve())
+            tree.add(mounts)
+            return tree.prepare()
+
+        options = await asyncio.to_thread(build)
+        sanitiser = WorktreeSanitiser(self.worktree, self.repository.git_dir)
+        sanitiser.mark_pending()
+        try:
+            yield options
+        finally:
+            sanitising = asyncio.create_task(asyncio.to_thread(sanitiser.sanitise))
+            try:
+                await asyncio.shield(sanitising)
+            finally:
+                await sanitising  # the worker commits the files even after a cancellation
+
+    def _find_user_access(self, environment: Mapping[str, str], program: str) -> SandboxAccess:
+        """Return the user's variables and tools, and the paths in the user's settings."""
+        try:
+            user_mounts = read_user_mounts(self.project, self.checkouts[0])
+        except SettingsError as error:
+            raise SandboxNotStarted(error.message) from None
+        variables = drop_secrets(environment, self.project.sandbox_variables)
+        writable = [mount.source for mount in user_mounts if mount.is_writable]
+        untrusted = (*self.checkouts, self.repository.common_dir, self.worktree.parent.resolve(), *writable)
+        tools = find_tool_access(variables, ToolFolders(self.checkouts[0], self.folder / "settings", untrusted))
+        installation = find_installations([Path(program)], Path.home(), untrusted)
+        access = SandboxAccess(installation, variables) + tools
+        return access + SandboxAccess([*mount_downloads(self.cache, access.variables, untrusted), *user_mounts])
+
+    def _list_hidden(self) -> list[Path]:
+        folders = [*list_private_folders(self.checkouts[0]), *self.checkouts, self.repository.common_dir]
+        for link in self.repository.common_dir.glob("worktrees/*/gitdir"):  # the user's own can be anywhere
+            if not link.parent.name.startswith("claudebench-"):
+                dot_git = link.parent / os.fsdecode(read_small(link) or b"").strip()
+                folders.append(dot_git.parent)
+        return [folder.resolve() for folder in folders]
+
+
+def _mount_server_certificate() -> list[Mount]:
+    """Return the files with which programs trust a joined server's private authority. Its tokens stay hidden."""
+    joined = find_membership()
+    if not joined or not joined.ca_file:
+        return []
+    return [Mount(file, file) for file in (joined.ca_file, joined.ca_file.with_name(URL_FILE))]

@@ -1,0 +1,62 @@
+"""The paths that the user opens to the sandbox with `sandbox_read` and `sandbox_write`."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from claudebench.base.machine.data_dir import default_data_dir
+from claudebench.base.machine.project import projects_file
+from claudebench.errors import SettingsError
+from claudebench.work.programs.sandbox.file_tree import list_entries
+from claudebench.work.programs.sandbox.policy import Mount
+
+if TYPE_CHECKING:
+    from claudebench.base.machine.project import SandboxSettings
+
+REPLACED_FOLDERS = frozenset({"/", "/dev", "/proc", "/run", "/tmp"})  # noqa: S108 - only compared
+
+_data_dirs: set[Path] = set()
+
+
+def hide_data_dir(folder: Path) -> None:
+    """Hide a data directory other than the default one from every sandbox that this process starts from now on."""
+    _data_dirs.add(folder.resolve())
+
+
+def list_private_folders(checkout: Path) -> list[Path]:
+    """Return the real paths of ClaudeBench's data and settings, and of a main checkout's `.git` and worktrees."""
+    folders = (default_data_dir(), projects_file().parent, projects_file(), checkout / ".git", f"{checkout}.worktrees")
+    return [Path(os.path.realpath(folder)) for folder in folders] + sorted(_data_dirs)
+
+
+def read_user_mounts(project: SandboxSettings, checkout: Path) -> list[Mount]:
+    """Return the mounts for the user's two lists. Raises `SettingsError` for a path that cannot be used."""
+    mounts = []
+    for setting, entries in (("sandbox_read", project.sandbox_read), ("sandbox_write", project.sandbox_write)):
+        for entry in entries:
+            path = Path(os.path.expanduser(entry))  # noqa: PTH111 - pathlib raises for an unknown user
+            mount = Mount(path, path, is_writable=setting == "sandbox_write")
+            if problem := _find_problem(mount, checkout):
+                raise SettingsError(f"{entry!r} in {setting} of {projects_file()} {problem}")
+            # The sandbox's own folders are at these two paths, so the user's entries appear inside them.
+            is_replaced = path.resolve() in {Path.home().resolve(), (Path.home() / ".cache").resolve()}
+            mounts += list_entries(mount) if is_replaced else [mount]
+    return mounts
+
+
+def _find_problem(mount: Mount, checkout: Path) -> str:
+    if not mount.source.is_absolute():
+        return "is a relative path; begin it with / or ~/"
+    if not os.path.exists(mount.source):  # noqa: PTH110 - pathlib raises for some paths
+        return "does not exist; create it, or remove it from the list"
+    path = mount.source.resolve()
+    private = list_private_folders(checkout)
+    if str(path) in REPLACED_FOLDERS or path in {checkout, *private}:
+        return "cannot be shared as a whole; name the paths in it that programs need"
+    if mount.is_writable:
+        for folder in (*private, (Path.home() / ".cache").resolve()):
+            if folder.is_relative_to(path) or (folder in private and path.is_relative_to(folder)):
+                return f"would let programs change {folder}; name only the folder that they need"
+    return ""

@@ -1,0 +1,320 @@
+"""Chooses the setup and the check when `claudebench work` starts, and saves them once they have passed.
+
+The sources are, in order: the options, the team's `claudebench.toml`, the saved commands, and a search (`search.py`).
+The first three need no trial run. They go straight to the merge queue, which pauses if they fail.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import asdict, replace
+
+from claudebench.agents.repository.check_commands.detection import find_project_directory
+from claudebench.base.machine.project import Project, load, load_sandbox_settings, remember
+from claudebench.base.machine.repository import PROJECT_FILE
+from claudebench.errors import SettingsError
+from claudebench.work.git.command import GitError
+from claudebench.work.merge_queue.checks import CheckedCommit
+from claudebench.work.merge_queue.pull_branch.model import PULL_SERIES_PREFIX
+from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
+from claudebench.work.merge_queue.pull_branch.refs import TURNS_FOLDER
+from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import list_names
+from claudebench.work.runner.project.agent_help import AgentHelp
+from claudebench.work.runner.project.commands import InvalidProjectFile, ProjectCommands, read_team_commands
+from claudebench.work.runner.project.folder_lock import hold_project_folder
+from claudebench.work.runner.project.sandbox_diagnosis import SandboxDiagnosis
+from claudebench.work.runner.project.search import CommandSearch, confirm_commands
+from claudebench.work.worktrees.check_summary import NO_TESTS
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.work.merge_queue.plan import TargetFails
+    from claudebench.work.model import CheckResult
+    from claudebench.work.programs.program import Program
+    from claudebench.work.runner.project.agent_help import HelpReporter
+    from claudebench.work.runner.project.dialogue import ProjectDialogue
+    from claudebench.work.worktrees.checkout import Checkout
+
+ASK = "ask"
+"""The value of `--check` with which the user chooses the commands again."""
+CHOOSE_AGAIN = f"To choose again, type: claudebench work --check {ASK}"
+
+
+class RemoteTarget(NamedTuple):
+    """The branch that pull requests are for, and its tip on the remote. The local branch may be behind."""
+
+    branch: str
+    commit: str
+
+
+class ProjectOptions(NamedTuple):
+    """The options of `claudebench work` that affect the choice. None means that an option was not passed."""
+
+    setup: str | None = None
+    check: str | None = None
+    remote: str | None = None
+    may_repair: bool = False
+    is_sandboxed: bool | None = None
+    target: RemoteTarget | None = None
+
+
+@dataclass(slots=True)
+class ProjectChoice:
+    """The settings for a run, which may differ from the `saved` ones. `trial` is a check that has just run."""
+
+    checkout: Checkout
+    dialogue: ProjectDialogue
+    project: Project
+    saved: Project | None
+    diagnosis: SandboxDiagnosis
+    trial: CheckedCommit | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the commands have yet to pass for the first time."""
+        if not self.saved or not self.saved.verified:
+            return True
+        return ProjectCommands.of(self.saved) != ProjectCommands.of(self.project)
+
+    def save(self, result: CheckResult) -> None:
+        """Save the settings, whose check has passed with this result. Further calls do nothing."""
+        self.diagnosis.record_pass(self.project)
+        verified = replace(self.project, verified=True)
+        if verified == self.saved:
+            return
+        remember(self.checkout.main, verified)
+        if self.is_new and verified.check:
+            if not result.has_tests and not self.trial:  # a trial has shown its own warning
+                self.dialogue.show(NO_TESTS)
+            self.dialogue.show(f"The commands are saved. {CHOOSE_AGAIN}")
+            is_first_save = not self.saved or not self.saved.verified
+            if is_first_save and not verified.team_digest:
+                self.dialogue.show(f"To share them, commit them as `setup` and `check` under [work] in {PROJECT_FILE}.")
+        self.saved = verified
+
+    async def rule_out_sandbox(self, failure: TargetFails, *, creates_repair_task: bool) -> None:
+        """Raise `SettingsError` if the sandbox has caused a failure. Before a repair task, a suspicion is enough."""
+        was_examined = self.trial and self.trial.result.has_failed
+        if not was_examined:
+            await self.diagnosis.examine(self.project, failure.commit, failure.check, is_shown=False)
+        if creates_repair_task and self.diagnosis.suspects_sandbox:
+            raise SettingsError(
+                "no repair was started, because the sandbox may be the cause. "
+                "If the cause is in the repository, add a task for it, and pass --repair ID"
+            )
+
+    def explain_failure(self) -> None:
+        """After a failure on the target, state what it means, and that new commands may themselves be the cause."""
+        self.dialogue.show("No task starts until the check passes.")
+        if self.is_new:
+            self.dialogue.show(
+                "These commands have never passed, so they may be wrong, and are not saved. "
+                f"To choose others, end this run and type: claudebench work --check {ASK}\n"
+                f"To use the same ones again: claudebench work {ProjectCommands.of(self.project).options}"
+            )
+
+
+class ProjectChooser:
+    """Makes the choice for one start of `claudebench work`. `programs` can help with a search."""
+
+    def __init__(
+        self,
+        checkout: Checkout,
+        options: ProjectOptions,
+        *,
+        client: AsyncClient,
+        programs: Sequence[Program],
+        dialogue: ProjectDialogue,
+        reporter: HelpReporter,
+    ) -> None:
+        self._checkout = checkout
+        self._options = options
+        self._client = client
+        self._dialogue = dialogue
+        self._agent = AgentHelp(client, programs, reporter)
+        self._saved = load(checkout.main)
+        self._directory = _find_directory(checkout, self._saved)
+        self._project = self._saved or _new_project(checkout, options.target)
+        if options.remote is not None:
+            self._project = replace(self._project, remote=options.remote)
+        if options.is_sandboxed is not None:  # as announced, whatever another run has saved since
+            self._project = replace(self._project, sandbox=options.is_sandboxed)
+        self._queue = MergeQueue(Worktrees(checkout, self._project), client, reporter)  # only for reading
+        self._diagnosis = SandboxDiagnosis(self._queue, dialogue)
+
+    async def choose(self) -> ProjectChoice:
+        """Return the settings for this run, and close the client.
+
+        Raises:
+            SettingsError: the choice needs a terminal, or the clone is in use for another folder.
+        """
+        if self._options.check == ASK and not self._dialogue.is_interactive:
+            raise SettingsError(f"--check {ASK} needs a terminal, and no --json. Pass --setup CMD and --check CMD")
+        try:
+            async with self._client:
+                return await self._choose()
+        except (GitError, MergeQueuePaused) as error:
+            raise SettingsError(str(error)) from None
+
+    async def _choose(self) -> ProjectChoice:
+        team = await self._read_team_commands()
+        commands = self._from_options(team) or self._from_team(team) or self._from_saved()
+        directory = commands.directory if commands else self._directory
+        self._project = replace(self._project, directory=directory)
+        with hold_project_folder(self._queue.refs.state_dir, directory):
+            await self._leave_saved_folder()
+            if not commands:
+                return await self._search()
+            choice = self._create_choice(self._with_setup_option(commands))
+            needs_trial = choice.is_new or self._diagnosis.is_unproven(choice.project)
+            if needs_trial and choice.project.setup and not choice.project.check:
+                await self._require_passing_setup(ProjectCommands.of(choice.project))
+            return choice
+
+    async def _read_team_commands(self) -> ProjectCommands | None:
+        """Return the target's commands, unless the worker was started in a folder outside theirs."""
+        try:
+            team = await read_team_commands(self._checkout.git, await self._read_target())
+        except MergeQueuePaused:  # the target is missing, which the merge queue reports
+            return None
+        except InvalidProjectFile as error:
+            if self._options.check is None:
+                raise
+            self._dialogue.show(f"[work] in {PROJECT_FILE} is ignored: {error.problem}.")
+            return None
+        started_in = self._checkout.subdirectory
+        if team and started_in and not _is_within(started_in, team.directory):
+            return None
+        return team
+
+    def _from_options(self, team: ProjectCommands | None) -> ProjectCommands | None:
+        check = self._options.check
+        if check is None or check == ASK:
+            return None
+        setup = self._saved.setup if self._saved and self._saved.directory == self._directory else ""
+        commands = self._with_setup_option(ProjectCommands(setup=setup, check=check.strip(), directory=self._directory))
+        if team and commands.options == team.options:  # typing them confirms them
+            self._project = replace(self._project, team_digest=team.digest)
+            return team
+        return commands
+
+    def _from_team(self, team: ProjectCommands | None) -> ProjectCommands | None:
+        if not team:
+            return None
+        was_answered = self._project.team_digest == team.digest
+        self._project = replace(self._project, team_digest=team.digest)
+        commands = self._with_setup_option(team)
+        if self._saved and self._saved.verified and self._options.check != ASK:
+            if ProjectCommands.of(self._saved) in {team, commands}:
+                return commands
+            if was_answered and self._from_saved():
+                self._dialogue.show(f"Your own commands are used instead of {PROJECT_FILE}. {CHOOSE_AGAIN}")
+                return None
+        heading = f"{PROJECT_FILE} on {self._queue.refs.target_name} has commands that need your confirmation"
+        if not self._dialogue.is_interactive:
+            raise SettingsError(f"{heading}. Read them, and to confirm them, type: claudebench work {team.options}")
+        return commands if confirm_commands(self._dialogue, heading, commands, self._project) else None
+
+    def _from_saved(self) -> ProjectCommands | None:
+        saved = self._saved
+        if not saved or saved.directory != self._directory or self._options.check == ASK:
+            return None
+        if not saved.check and not saved.verified:  # earlier versions saved this whenever they found no tests
+            return None
+        return ProjectCommands.of(saved)
+
+    async def _search(self) -> ProjectChoice:
+        await self._client.call("task.list", limit=1)  # report a missing server before minutes of trials
+        target = await self._read_target()
+        if self._directory and not await self._checkout.git.resolve(f"{target}:{self._directory}"):
+            raise SettingsError(f"{self._directory}/ is not on {self._queue.refs.target_name}. Commit it first")
+        search = self._create_search(target)
+        may_repair = self._options.may_repair and self._options.check != ASK
+        trial = await search.run(self._options.setup, may_repair=may_repair)
+        choice = self._create_choice(trial.commands)
+        if trial.commands.check:
+            choice.trial = CheckedCommit(target, trial.result)
+        if not trial.result.has_failed:
+            choice.save(trial.result)
+        return choice
+
+    async def _require_passing_setup(self, commands: ProjectCommands) -> None:
+        """Try a setup that comes without a check. The merge queue would save it without running it."""
+        search = self._create_search(await self._read_target())
+        trial = await search.try_commands(commands)
+        if trial.result.has_failed:
+            raise SettingsError("the setup failed, and is not saved. Repair it, or pass another --setup")
+
+    async def _leave_saved_folder(self) -> None:
+        """Report a switch to another project's folder. Refuse it while changes still need the saved check."""
+        saved = self._saved
+        if not saved or not saved.check or saved.directory == self._project.directory:
+            return
+        old = _name_folder(saved.directory)
+        new = _name_folder(self._project.directory)
+        view = await self._queue.read(strict=False)
+        landed = [change.name for change in view.changes.values()]
+        if names := landed + await self._list_pull_request_tasks():
+            raise SettingsError(
+                f"this clone has unmerged work for {old} ({list_names(names)}), which needs that folder's check. "
+                f"Start there, use another clone for {new}, or first merge or drop the work: claudebench review"
+            )
+        options = ProjectCommands.of(saved).options
+        self._dialogue.show(f"The saved commands are for {old} ({options}). Commands that pass in {new} replace them.")
+
+    async def _list_pull_request_tasks(self) -> list[str]:
+        """Return the tasks of the active pull requests on which this clone has worked."""
+        folders = sorted((self._queue.refs.state_dir / TURNS_FOLDER).glob("t-*"))
+        series = [PULL_SERIES_PREFIX + folder.name for folder in folders]
+        records = await PullRequestRecords(self._client.call).find_many(series)
+        return [record.task_id for record in records if record.is_active]
+
+    async def _read_target(self) -> str:
+        if self._options.target:
+            return self._options.target.commit
+        tips = await self._queue.refs.read(strict=False)
+        return tips.target
+
+    def _with_setup_option(self, commands: ProjectCommands) -> ProjectCommands:
+        return commands if self._options.setup is None else replace(commands, setup=self._options.setup)
+
+    def _create_search(self, target: str) -> CommandSearch:
+        return CommandSearch(
+            self._checkout, self._project, target, dialogue=self._dialogue, agent=self._agent, diagnosis=self._diagnosis
+        )
+
+    def _create_choice(self, commands: ProjectCommands) -> ProjectChoice:
+        project = replace(self._project, **asdict(commands))
+        return ProjectChoice(self._checkout, self._dialogue, project, self._saved, self._diagnosis)
+
+
+def _new_project(checkout: Checkout, target: RemoteTarget | None) -> Project:
+    branch = target.branch if target else checkout.branch
+    if not branch or branch.startswith("claudebench/"):
+        raise SettingsError("check out the branch for which the work is meant, such as: git switch main")
+    settings = asdict(load_sandbox_settings(checkout.main)) | {"target": branch}
+    return Project(**settings)
+
+
+def _find_directory(checkout: Checkout, saved: Project | None) -> str:
+    """Return the innermost project folder around the working directory. A saved one counts without being detected."""
+    detected = find_project_directory(checkout.top, checkout.subdirectory.rstrip("/"))
+    if saved and _is_within(checkout.subdirectory, saved.directory):
+        return max(detected, saved.directory, key=len)
+    return detected
+
+
+def _is_within(path: str, directory: str) -> bool:
+    return PurePosixPath(path).is_relative_to(directory)
+
+
+def _name_folder(directory: str) -> str:
+    return f"{directory}/" if directory else "the top directory"

@@ -1,0 +1,109 @@
+"""Finds out whether the sandbox is the reason why the setup or the check fails on the target.
+
+That takes a run outside the sandbox. It needs the user's consent, unless the same commands have already passed there
+on the same files. The check worktree is recreated for it, so nothing runs that a sandbox has written.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from claudebench.errors import SettingsError
+from claudebench.work.merge_queue.checks import TreeChecker
+from claudebench.work.merge_queue.local_notes import LocalNotes
+from claudebench.work.model import quote_output
+from claudebench.work.runner.project.commands import ProjectCommands
+from claudebench.work.worktrees.sandbox_advice import find_clues, write_advice
+from claudebench.work.worktrees.worktrees import Worktrees
+
+if TYPE_CHECKING:
+    from claudebench.base.machine.project import Project
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.model import CheckResult
+    from claudebench.work.runner.project.dialogue import ProjectDialogue
+
+HOW_TO_COMPARE = "To compare, run it in your own checkout."
+NO_CLUE = f"The output names nothing that the sandbox withholds. {HOW_TO_COMPARE}"
+
+
+class SandboxDiagnosis:
+    """Examines the failures during one start of `claudebench work`. `queue` is only read."""
+
+    def __init__(self, queue: MergeQueue, dialogue: ProjectDialogue) -> None:
+        self._checkout = queue.checkout
+        self._queue = queue
+        self._dialogue = dialogue
+        self._passes = LocalNotes(queue.refs.state_dir / "sandbox-passes", bool)  # by the digest of the commands
+        self.suspects_sandbox = False  # whether it may have caused the failure that was examined last
+        self.has_clue = False  # whether, in addition, that failure names something that the sandbox withholds
+
+    def record_pass(self, project: Project) -> None:
+        """Remember that a project's commands work in its sandbox, if it has one."""
+        if self.is_unproven(project):
+            self._passes.put(ProjectCommands.of(project).digest, True)
+
+    def is_unproven(self, project: Project) -> bool:
+        """Return whether a project has a sandbox in which its commands have never passed."""
+        return bool(project.sandbox) and not self._passes.get(ProjectCommands.of(project).digest)
+
+    async def examine(self, project: Project, target: str, failure: CheckResult, *, is_shown: bool) -> None:
+        """Report whether the sandbox has caused a failure on the commit `target`.
+
+        `is_shown` means that the failure's output is on the screen already.
+
+        Raises:
+            SettingsError: the commands pass outside the sandbox.
+        """
+        self.suspects_sandbox = False
+        self.has_clue = False
+        if not project.sandbox:
+            return
+        async with Worktrees(self._checkout, project).lock_check_worktree() as files:
+            clues = await find_clues(files, project, failure)
+        if not any(clues) and not self.is_unproven(project):
+            return
+        step = "check" if failure.command == project.check else "setup"
+        subject = f"{step} `{failure.command}`"
+        if not is_shown:
+            self._dialogue.show_output(quote_output(f"The {subject} fails in the sandbox.", failure.output))
+        advice = write_advice(clues, project, self._checkout.main)
+        outside = await self._run_outside(project, target, only_setup=step == "setup")
+        if outside is None:
+            self.suspects_sandbox = True
+            self.has_clue = any(clues)
+            suspicion = f"The sandbox may be the cause. {HOW_TO_COMPARE}\n{advice}\nThen start again."
+            self._dialogue.show(suspicion if self.has_clue else NO_CLUE)
+        elif outside.has_failed:
+            self._dialogue.show("It also fails outside the sandbox.")
+        else:
+            self._dialogue.show(f"The {subject} passes outside the sandbox and fails inside it.\n{advice}")
+            self._dialogue.show(f"Then type: claudebench work {ProjectCommands.of(project).options}")
+            raise SettingsError(f"the {step} fails only in the sandbox. Give it what it needs, or pass --no-sandbox")
+
+    async def _run_outside(self, project: Project, target: str, *, only_setup: bool) -> CheckResult | None:
+        """Run the commands without the sandbox. Return None if that is not allowed."""
+        project = replace(project, sandbox=False)
+        name = f"{self._queue.refs.target_name} ({target[:12]})"
+        question = f"To compare, run it once on {name} outside the sandbox, with all your files and rights?"
+        if await self._is_mere_repeat(project, target):
+            self._dialogue.show(f"It has passed on {name} without the sandbox, so that run is repeated.")
+        elif not self._dialogue.is_interactive or not self._dialogue.confirm(question):
+            return None
+        if only_setup and project.check:
+            project = replace(project, check="true")
+        worktrees = Worktrees(self._checkout, project)
+        await self._queue.screener.load_values()
+        read_step = partial(worktrees.check_progress.describe, self._queue.screener.mask)
+        with self._dialogue.progress("comparing outside the sandbox", read_step):
+            return await worktrees.run_trial(target)
+
+    async def _is_mere_repeat(self, project: Project, target: str) -> bool:
+        """Return whether a run would execute only what has passed on this machine with the same settings."""
+        if project.sandbox_write or not project.check:  # an agent may have left code in a writable folder
+            return False
+        worktrees = Worktrees(self._checkout, project)
+        checker = TreeChecker(worktrees, self._queue.replayer, self._queue.refs.state_dir, on_check=lambda _: None)
+        return await checker.find_pass(target) is not None

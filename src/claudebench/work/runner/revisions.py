@@ -1,0 +1,74 @@
+"""Lets agents revise rejected changes while no worker runs, so that a review in the browser needs no other command.
+
+Each rejection leads to at most one run, with the agent and model that wrote the change. No other task is started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from claudebench.base.agent_choice import is_same_agent
+from claudebench.work.programs.program import Unguarded
+from claudebench.work.review.executor import FAILURES
+from claudebench.work.review.items import NO_WORKER_REASONS
+from claudebench.work.runner.worker import AGENT_TIMEOUT_H, WorkerPlan, run_one_task
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.programs.program import Program
+    from claudebench.work.runner.worker import WorkerReporter
+    from claudebench.work.worktrees.worktrees import Worktrees
+
+
+@dataclass(frozen=True, slots=True)
+class RejectionReviser:
+    """Revises the changes whose ids are put into `rejected`, one at a time.
+
+    `find_agent` returns the guarded program for a name such as `claude:haiku`, or raises.
+    """
+
+    queue: MergeQueue
+    worktrees: Worktrees
+    find_agent: Callable[[str], Program]
+    reporter: WorkerReporter
+    rejected: asyncio.Queue[str] = field(default_factory=asyncio.Queue)
+
+    async def run(self) -> None:
+        """Revise changes until this is cancelled."""
+        while True:
+            change_id = await self.rejected.get()
+            try:
+                await self._revise(change_id)
+            except (*FAILURES, Unguarded) as error:
+                self.reporter.announce("not revised", f"a revision waits for `claudebench work`: {error}")
+
+    async def _revise(self, change_id: str) -> None:
+        client = self.queue.client
+        change = (await self.queue.records.find([change_id])).get(change_id)
+        if not change or not change.awaits_revision:
+            return
+        why = await client.call("task.why", id=change.task_id)
+        may_have_role = why["reason"] == "roles" and self.worktrees.project.sandbox  # other instances can lack it
+        if why["reason"] not in NO_WORKER_REASONS and not may_have_role:
+            return
+        # A custom command is not saved. Its agent's preset is no substitute, because it may permit more.
+        last_run = self.queue.conversations.get(change_id)
+        if not last_run or not last_run.has_preset:
+            self.reporter.announce("not revised", f"{change.task_id} waits for `claudebench work` to revise it")
+            return
+        task = await client.call("task.get", id=change.task_id)
+        chosen = task.get("agent", last_run.agent)
+        program = self.find_agent(last_run.agent if is_same_agent(chosen, last_run.agent) else chosen)
+        plan = WorkerPlan(
+            programs=[program],
+            agent_names=[program.name],
+            worktrees=self.worktrees,
+            name="review",
+            timeout_s=AGENT_TIMEOUT_H * 3600,
+            until_empty=True,
+        )
+        await run_one_task(client, plan, change.task_id, self.reporter)

@@ -1,0 +1,214 @@
+"""Holds a task for the user, and prepares its worktree.
+
+The hold is a question on the server, so it outlasts this process. The worktree's lock only shows that the agent has
+stopped, and keeps a worker out if someone hands the task back while the user's session is still open.
+"""
+
+from __future__ import annotations
+
+import socket
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from claudebench.agents.protocol.instructions import last_number
+from claudebench.errors import Conflict, NotFound
+from claudebench.work.change import ChangeRecord, change_id_of
+from claudebench.work.commit_message import default_message, without_task_trailer
+from claudebench.work.file_locks import try_to_lock
+from claudebench.work.forge.issues.forge_tokens import withhold_tokens_for
+from claudebench.work.git.commit_log import read_log
+from claudebench.work.merge_queue.changes import describe_change
+from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.model import LANDED, RoundPhase, is_taken_over
+from claudebench.work.runner.attempt import describe_request
+from claudebench.work.runner.earlier_work import exclude_old_work, inherit_conversation, read_evicted
+from claudebench.work.runner.queues import SeriesQueues
+from claudebench.work.worktrees.worktrees import SAVE_MESSAGE, UPDATE_MESSAGE
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from claudebench.client.client import Client
+    from claudebench.work.merge_queue.queue import MergeQueue
+    from claudebench.work.model import CodeChange
+    from claudebench.work.worktrees.worktrees import Worktree, Worktrees
+
+COMMITS_MAX = 50  # of the user, whose messages are combined
+HANDED_BACK = "I took this task over, and may have edited its files. Keep my edits, and finish the task."
+
+
+class TaskTakeover:
+    """A task that is held for the user, with its locked worktree."""
+
+    def __init__(self, client: Client, queue: MergeQueue, task: dict[str, Any], worktree: Worktree) -> None:
+        self._client = client
+        self._queue = queue
+        self.task = task
+        self.worktree = worktree
+        self.change = ChangeRecord(id=change_id_of(task["id"], task["createdAt"]))
+
+    @property
+    def directory(self) -> Path:
+        """The folder in which the agent ran. Some agents find a conversation only from there."""
+        folder = self.worktree.state.folder
+        if folder and self.worktree.files.has_folder(folder):
+            return self.worktree.path / folder
+        return self.worktree.directory
+
+    @property
+    def message(self) -> str:
+        """The commit message with which the work would land."""
+        state = self.worktree.state
+        return state.message or default_message(self.task["text"], state.summary)
+
+    def set_message(self, message: str) -> None:
+        """Replace the commit message, including what the user's commits have contributed to it."""
+        self.worktree.state.message = message
+        self.worktree.state.is_reworded = self.change.is_in_series
+        self.worktree.state.takeover_start = self.worktree.head
+        self.worktree.save_state()
+
+    async def prepare(self) -> None:
+        """Bring the worktree up to date with its change, which may have landed, or been evicted or dropped."""
+        worktree = self.worktree
+        state = worktree.state
+        self._renew()
+        location = {"metadata": {"worktree": worktree.location}}
+        self._client.call("task.update", id=self.task["id"], epoch=self.task["epoch"], updates=location)
+        inherit_conversation(self._queue, worktree, self.change)
+        state.takeover_start = state.takeover_start or worktree.head_when_opened or worktree.head
+        state.is_from_user = False
+        state.is_reworded = False
+        if state.phase is RoundPhase.SUBMIT:  # an agent must run if the task is handed back
+            state.phase = RoundPhase.WRITE
+
+        old_base = worktree.base
+        await exclude_old_work(worktree, self.change)
+        evicted = await read_evicted(self._queue, worktree, self.change)
+        if evicted or worktree.base != old_base:
+            await worktree.update(await _read_tip(self._queue), restore=[commit.id for commit in evicted])
+        if conflicts := self._queue.list_conflicts(worktree.base):
+            worktree.adopt_conflicts(conflicts)
+
+    async def describe_commits(self) -> CodeChange:
+        """Describe the work that is committed in the worktree and has not landed."""
+        return await describe_change(self._queue.git, self._queue.project, [(self.worktree.base, self.worktree.head)])
+
+    async def save_work(self) -> CodeChange:
+        """Commit the worktree's files, adopt the messages of the user's own commits, and describe the change."""
+        snapshot = await self.worktree.snapshot()
+        if messages := await self._read_user_messages():
+            self.worktree.state.message = "\n\n".join(messages)
+            self.worktree.save_state()
+        return await describe_change(self._queue.git, self._queue.project, [snapshot])
+
+    def mark_submitted(self) -> None:
+        """Record that the worktree's next attempt goes to the merge queue without an agent."""
+        self._renew()
+        state = self.worktree.state
+        state.phase = RoundPhase.SUBMIT
+        state.is_from_user = True
+        state.feedback = {}
+        state.failures = 0
+        state.request = describe_request(self.task)
+        state.instructions_read = last_number(self.task)
+        state.rejections = self.change.rejections
+        self.worktree.save_state()
+
+    def _renew(self) -> None:
+        """Read the task and its change again. Raise `Conflict` if the hold has ended."""
+        task_id = self.task["id"]
+        self.task = require_hold(self._client, task_id)
+        # This rejects a revision that has landed while its worker was stopping.
+        self._client.call("change.take_over", id=task_id, epoch=self.task["epoch"])
+        with suppress(NotFound):  # no worker has begun the task
+            self.change = msgspec.convert(self._client.call("change.get", id=task_id), ChangeRecord)
+
+    async def _read_user_messages(self) -> list[str]:
+        """Return the messages of the commits that the user has made during the takeover, oldest first."""
+        worktree = self.worktree
+        others = (worktree.state.takeover_start, worktree.base, LANDED, f"refs/heads/{self._queue.project.target}")
+        revisions = [worktree.head, *(f"^{other}" for other in others)]
+        options = ("--ignore-missing", "--no-merges", "--reverse", f"--max-count={COMMITS_MAX}")
+        commits = await read_log(self._queue.git, revisions, *options)
+        # `git commit --amend` keeps a snapshot's author, so only the message shows that a commit is the user's.
+        own_messages = {SAVE_MESSAGE, UPDATE_MESSAGE}
+        return [without_task_trailer(commit.message) for commit in commits if commit.message not in own_messages]
+
+
+@asynccontextmanager
+async def take_over(
+    client: Client, queue: MergeQueue, worktrees: Worktrees, task_id: str, show_step: Callable[[str], None]
+) -> AsyncIterator[TaskTakeover]:
+    """Hold a task, wait until its agent has stopped, and yield it. The hold and the worktree outlast the block.
+
+    Raises:
+        Conflict: the task cannot be taken over here. Nothing was stopped.
+    """
+    task = client.call("task.get", id=task_id)
+    _require_local_worktree(task, worktrees)
+    await withhold_tokens_for(queue.call, task["id"])  # before the setup, which can run the agent's code
+    change_id = change_id_of(task["id"], task["createdAt"])
+    with (queue.refs.state_dir / f"takeover-{change_id}.lock").open("a") as session_lock:
+        if not try_to_lock(session_lock):
+            raise Conflict(f"{task_id} is already open in a shell or an agent; exit that, and choose there")
+        client.call("change.take_over", id=task_id, epoch=task["epoch"])
+        queues = SeriesQueues(worktrees, queue)
+        queue = await queues.open_queue(await queues.find_pull_request(task))
+        tip = await _read_tip(queue)
+        show_step("waiting for the agent to stop" if task["status"] == "in_progress" else "preparing the worktree")
+        is_unchecked = queue.has_unchecked_work(tip)
+        async with worktrees.check_out(
+            task, tip, is_for_user=True, is_base_unchecked=is_unchecked, series_refs=queue.refs.branch_refs
+        ) as worktree:
+            takeover = TaskTakeover(client, queue, task, worktree)
+            await takeover.prepare()
+            yield takeover
+
+
+def require_hold(client: Client, task_id: str) -> dict[str, Any]:
+    """Return a task that is taken over, or raise `Conflict`."""
+    task: dict[str, Any] = client.call("task.get", id=task_id)
+    if not is_taken_over(task):
+        raise Conflict(f"{task_id} is not taken over; to take it, type: claudebench task takeover {task_id}")
+    return task
+
+
+def hand_back(client: Client, task_id: str, note: str) -> None:
+    """End the hold, so that an agent continues with the worktree as it is, and reads the note."""
+    task = require_hold(client, task_id)
+    client.call("task.answer", id=task_id, epoch=task["epoch"], text=f"{HANDED_BACK}\n\n{note}".strip())
+
+
+def complete_without_work(client: Client, task_id: str, note: str = "") -> dict[str, Any]:
+    """Complete a task without the work in its worktree, and return it. A landed revision returns to review."""
+    epoch = client.call("change.take_over", id=task_id)["epoch"]
+    return dict(client.call("task.answer", id=task_id, epoch=epoch, text=note or None, accept=True, withoutWork=True))
+
+
+def _require_local_worktree(task: dict[str, Any], worktrees: Worktrees) -> None:
+    if "type" in task:
+        raise Conflict(f"{task['id']} calls the function {task['type']}, so it has no worktree to take over")
+    location = task["metadata"].get("worktree")
+    if not isinstance(location, dict):
+        return
+    path = Path(str(location.get("path")))
+    host = location.get("host", socket.gethostname())
+    # A laptop's name changes with its network, so a worktree that exists here counts as local.
+    is_this_machine = host == socket.gethostname() or path.is_dir()
+    if not is_this_machine:
+        raise Conflict(f"the worktree of {task['id']} is on the machine {host}, at {path}; take the task over there")
+    if path.parent != worktrees.check_path.parent and path.is_dir():
+        raise Conflict(f"the worktree of {task['id']} belongs to another clone; take the task over in {path}")
+
+
+async def _read_tip(queue: MergeQueue) -> str:
+    """Return the commit from which new work starts, even if the check fails there."""
+    try:
+        return await queue.tip()
+    except MergeQueuePaused:
+        tips = (await queue.read(strict=False)).tips
+        return tips.landed or tips.target

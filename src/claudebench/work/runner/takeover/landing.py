@@ -1,0 +1,57 @@
+"""Lands the user's work, as a worker that has one task and no agent.
+
+A running worker could be busy, paused by a usage limit, or on another machine. If this process is killed, the task
+returns to the queue, and a worker continues from the worktree's state.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import TYPE_CHECKING, Any
+
+from claudebench.client.worker.stop_signals import stopped_by_signals
+from claudebench.client.worker.task_loop import TaskLoop
+from claudebench.work.merge_queue.queue import MergeQueue
+from claudebench.work.model import SUBMITTER_PREFIX
+from claudebench.work.programs.pool import ProgramPool
+from claudebench.work.programs.runner import ProgramRunner
+from claudebench.work.runner.runner import MergeQueueRunner
+from claudebench.work.runner.target_repair import LABEL
+
+if TYPE_CHECKING:
+    from claudebench.client.async_client import AsyncClient
+    from claudebench.client.client import Client
+    from claudebench.client.worker.job import Job
+    from claudebench.work.runner.worker import WorkerReporter
+    from claudebench.work.worktrees.worktrees import Worktrees
+
+
+async def land_submitted(
+    user: Client, client: AsyncClient, worktrees: Worktrees, task: dict[str, Any], reporter: WorkerReporter
+) -> None:
+    """End a task's hold, and take its work through screening, hooks and the check. If they refuse it, hold it again."""
+    pool = ProgramPool([], client, reporter.announce)
+    programs = ProgramRunner(pool=pool, client=client, on_line=reporter.set_line)
+    queue = MergeQueue(worktrees, client, reporter, programs.call_until_answered)
+    queue.is_repairing_target = LABEL in task.get("labels", ())
+    runner = MergeQueueRunner(programs, worktrees, queue, reporter, agents=1)
+
+    async def land(job: Job) -> dict[str, Any]:
+        reporter.start(job)
+        try:
+            return await runner.run(job)
+        finally:
+            reporter.end(job, outcome="")
+
+    # With a type of its own, no scheduler reserves other tasks for this instance.
+    loop = TaskLoop(client, SUBMITTER_PREFIX + secrets.token_hex(4), land, types=["claudebench.takeover"])
+
+    def claim() -> dict[str, Any] | None:
+        started = user.call("change.submit", id=task["id"], epoch=task["epoch"], instanceId=loop.instance_id)
+        if started["status"] != "in_progress":
+            return None
+        return {"description": task.get("description", ""), **started}
+
+    with reporter.show(), stopped_by_signals(loop, 0):
+        async with runner.lander.running(), pool.control(loop):
+            await loop.run_one(claim)
