@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
+from claudebench.work.domains.backlog.suspensions import store_answer, store_question
 from claudebench.work.domains.changes import model, pull_requests
 from claudebench.work.domains.changes.store import ChangeStore
 from claudebench.work.domains.changes.takeovers import ChangeTakeOverRequest, TakeoverStore
@@ -112,11 +113,13 @@ class PullLedger:
 
     async def ask(self, n: int, kind: str = "question") -> None:
         """End an attempt with a question."""
-        await self.ledger.tasks.ask(self.origin, n, (WORKER, ""), "The name is right.", kind)
+        await store_question(self.ledger.tasks, self.origin, n, (WORKER, ""), "The name is right.", kind=kind)
 
     async def answer(self, n: int, *, accept: bool = False) -> None:
         """Answer a task's question."""
-        await self.ledger.tasks.answer(self.origin, TaskAnswerRequest(id=f"t-{n}", text="Yes", accept=accept), "ada")
+        await store_answer(
+            self.ledger.tasks, self.origin, TaskAnswerRequest(id=f"t-{n}", text="Yes", accept=accept), "ada"
+        )
 
     async def take_over(self, n: int) -> None:
         """Hold a task for the user."""

@@ -12,6 +12,7 @@ from claudebench.core.domains.tasks.model import NewTask, TaskAnswerRequest
 from claudebench.core.store.keys import KEYS, prefix
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
 from claudebench.work.change import OUTCOMES_MAX, ChangeRecord, change_id_of
+from claudebench.work.domains.backlog.suspensions import store_answer, store_question
 from claudebench.work.domains.changes import model
 from claudebench.work.domains.changes.store import ChangeStore
 
@@ -99,11 +100,13 @@ class ChangeLedger:
     async def ask(self, n: int, kind: str = "question") -> None:
         """Let the worker suspend a task with a question."""
         await self.start(n)
-        await self.ledger.tasks.ask(self.ledger.origin(WORKER), n, (WORKER, ""), "Which name?", kind)
+        await store_question(self.ledger.tasks, self.ledger.origin(WORKER), n, (WORKER, ""), "Which name?", kind=kind)
 
     async def answer(self, n: int, **fields: Any) -> None:
         """Answer a task's question."""
-        await self.ledger.tasks.answer(self.ledger.origin(), TaskAnswerRequest(id=f"t-{n}", **fields), "operator")
+        await store_answer(
+            self.ledger.tasks, self.ledger.origin(), TaskAnswerRequest(id=f"t-{n}", **fields), "operator"
+        )
 
     async def get(self, n: int, *, diff: bool = False) -> ChangeRecord:
         """Return a change."""

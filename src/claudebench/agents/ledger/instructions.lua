@@ -1,6 +1,6 @@
 -- instructions: the comments that a task's user has sent in person, and how far the task's agent has read them.
--- uses  clock task persons agent_sessions changes refuse
--- KEYS  task comments unread session inst
+-- uses  clock task persons agent_sessions refuse
+-- KEYS  task comments unread session
 --
 -- Instructions are numbered from 1. A task's `progress` through them has these fields:
 --   count      the newest number
@@ -98,21 +98,4 @@ local function reopen_instructions(t)
   if not progress.is_closed then return end
   progress.is_closed = nil
   store_progress(t, progress)
-end
-
--- Returns what will happen to a comment that is added to a task now: a key of `OUTLOOKS` (core/domains/tasks/model.py).
-local function comment_outlook(t)
-  if blocks(t.status) then return 'stopped' end
-  local c = change_of(t)
-  local is_closed = load_progress(t).is_closed or c and (c.state == 'landed' or c.state == 'merged')
-  if t.status == 'completed' then return c and c.landed_revision > 0 and 'landed' or 'completed' end
-  if t.options.split_epoch and (is_closed or not t.options.precedes_parts) then return 'split' end
-  if is_closed then return 'landed' end
-  if is_taken_over(t) then return 'taken over' end
-  if t.options.is_asking then return 'asking' end
-  if t.status ~= 'in_progress' then return 'waiting' end
-  if c and c.epoch == t.epoch then return is_in_queue(c) and 'queued' or 'in round' end
-  local reader = reader_of(t)
-  if redis.call('EXISTS', k_inst(reader), k_session(reader)) < 2 then return 'waiting' end
-  return redis.call('HGET', k_session(reader), 'state') == 'idle' and 'idle' or 'working'
 end

@@ -454,7 +454,7 @@ add_commands(
     RequestCommand(
         name="comment",
         command="task.comment",
-        request_type="claudebench.core.domains.tasks.comments:TaskCommentRequest",
+        request_type="claudebench.work.domains.backlog.comments:TaskCommentRequest",
         help="Comment on a task. Its agent gets the comment as your instruction, before the change lands.",
         example='claudebench task comment t-1 "The draft is in docs/"',
         arguments=("id", "text"),

@@ -1,5 +1,5 @@
 -- claiming: finds the next task for an instance, and starts it.
--- uses  task queue ownership refuse
+-- uses  task queue ownership refuse task_extension
 -- KEYS  ready denied reserved sigs held
 
 local DENIED_CHECKED_MAX = 10

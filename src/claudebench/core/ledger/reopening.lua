@@ -1,5 +1,5 @@
 -- reopening: resets a finished task, and makes tasks wait again for dependencies that were reopened.
--- uses  task queue dependencies changes event instructions deferred
+-- uses  task queue dependencies event deferred task_extension
 -- KEYS  task own dead done finished waits stuck dependents
 
 -- Makes task t wait for its uncompleted dependency n, unless it does already. Nobody may hold t.
@@ -27,18 +27,18 @@ end
 -- Makes task t wait for each dependency whose change has gone back to its agent, and removes the dependencies whose
 -- changes were dropped. Returns the numbers of the removed ones.
 local function renew_dependencies(t)
-  local has_change = change_of(t) ~= nil
+  local has_change = state_of_work(t) ~= nil
   local dropped = {}
   for _, n in ipairs(dependencies_of(t)) do
     local status = dependency_status(n, t)
     local dependency = load_task(n)
-    local c = dependency and change_of(dependency)
-    local is_dropped = status == 'cancelled' and c and c.state == 'dropped'
+    local state = dependency and state_of_work(dependency)
+    local is_dropped = status == 'cancelled' and state == 'dropped'
     -- Retention deletes a dropped task like any other cancelled one.
     if is_dropped or (status == 'gone' and has_change) then
       remove_dependency(t, n)
       dropped[#dropped + 1] = n
-    elseif status ~= 'completed' and (c or has_change or t.options.pull_root) then
+    elseif status ~= 'completed' and (state or has_change or t.options.pull_root) then
       wait_again(t, n)
     end
   end
@@ -52,7 +52,7 @@ local function reopen(t)
   zrem(k_finished, t.n)
   redis.call('SETBIT', k_done, t.n, 0)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
-  reopen_instructions(t)
+  before_reopening(t)
   t.epoch = next_epoch(t)
   t.status = 'pending'
   t.owner = ''

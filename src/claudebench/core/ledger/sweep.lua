@@ -1,7 +1,7 @@
 -- sweep: releases the tasks of dead instances and of expired leases, and ends delays. Limited per call.
 -- when  sweep_is_due
 -- needs  clock event sweep_due
--- uses  queue ownership task attempts dependencies expiry path_leases
+-- uses  queue ownership task attempts dependencies expiry instance_extension
 -- KEYS  alive inst lease sigs ready delayed meta held offline freeing placed
 
 -- The shift functions move deadlines after a pause of the store or a step of the clock. `gap_ms` is the time since the
@@ -106,7 +106,7 @@ local function declare_dead(i, budget)
   if redis.call('EXISTS', k_held(i)) == 0 then redis.call('ZREM', k_alive, i) end
   if was_online then
     redis.call('ZADD', k_offline, now_ms, i)
-    release_all_paths(i, 'session ended')
+    after_instance_ended(i)
     emit('instance.offline', i, '{"instanceId":"' .. i .. '","released":[' .. table.concat(released, ',') .. ']}')
   end
   return #held

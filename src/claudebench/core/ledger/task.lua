@@ -77,22 +77,6 @@ local function is_taken_over(t)
   return t.options.is_asking and cjson.decode(redis.call('HGET', k_task(t.n), 'result')).kind == 'taken over'
 end
 
--- Returns an error if a task is the placeholder of an outsider's issue, else nil.
-local function refuse_unapproved(t)
-  if not t.options.needs_approval then return nil end
-  return refuse(CONFLICT, "an outsider wrote the task's issue. To read and approve it, the user types: "
-    .. 'claudebench review allow t-' .. t.n)
-end
-
-local function refuse_asking(t)
-  if t.options.needs_approval then return refuse_unapproved(t) end
-  if is_taken_over(t) then
-    return refuse(CONFLICT, 'the task is taken over. To land its work, the user types: claudebench task takeover t-'
-      .. t.n .. ' --submit')
-  end
-  return refuse(CONFLICT, 'the task waits until the user answers its question with: claudebench task answer t-' .. t.n)
-end
-
 -- Adds a task to the three sorted lists of its status.
 local function list_task(t)
   zadd(k_ls(t.status, 'created'), t.n, t.n)

@@ -6,7 +6,8 @@ number) and `Returns`. Optional are `uses` (parts), `flags` (`allow-oom` lets it
 line. Each argument becomes a local variable, each key `k_<name>`. Unused and undeclared names are errors.
 
 A part is a Lua file that scripts include. It is looked up in `scripts/lib` of the script's domain or `core` package,
-then in `SHARED_PARTS`. So a script cannot include another domain's Lua, and `core` cannot include any domain's Lua.
+then in `LEDGERS` and `SHARED_PARTS`. So a script cannot include another domain's Lua, nor that of a higher package,
+except through a part named `*_extension`.
 
 Scripts that change data have a second text, `keyed`, for calls with an idempotency key; it includes the part `once`.
 
@@ -34,14 +35,9 @@ if TYPE_CHECKING:
 
 LINES_MAX = 270
 PART_LOCALS_MAX = 130  # Lua allows 200 local variables; the rest is for a script's arguments, its body and the sweep
-SHARED_PARTS = (
-    "core/store/scripts/lib",
-    "core/ledger",
-    "agents/ledger",
-    "work/ledger",
-    "core/log/scripts/lib",
-    "core/resilience/scripts/lib",
-)
+SHARED_PARTS = ("core/store/scripts/lib", "core/log/scripts/lib", "core/resilience/scripts/lib")
+# A script uses the ledger of its own package and those after it. An extension comes from the first that has it.
+LEDGERS = ("work/ledger", "agents/ledger", "core/ledger")
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
 _DEFINITION = re.compile(r"local (?:function (?P<function>\w+)|(?P<variables>\w+(?:, \w+)*))")
@@ -375,7 +371,9 @@ def _read_part(folder: str, name: str) -> LuaSource | None:
 
 
 def _find_part(name: str, own_parts: str) -> tuple[LuaSource, str]:
-    for folder in (own_parts, *SHARED_PARTS):
+    own_ledger = {"work": 0, "agents": 1}.get(own_parts.partition("/")[0], -1)
+    folders = LEDGERS if name.endswith("_extension") else (own_parts, *LEDGERS[own_ledger:], *SHARED_PARTS)
+    for folder in folders:
         if part := _read_part(folder, name):
             return part, folder
     raise ScriptError(f"the part {name} is neither in {own_parts} nor among the shared parts of core")

@@ -13,7 +13,7 @@ from tests.support.tables import for_each_row
 
 import claudebench
 from claudebench.core.store.keys import KEYS
-from claudebench.core.store.script import LINES_MAX, SHARED_PARTS, LuaScript, LuaSource, ScriptError
+from claudebench.core.store.script import LEDGERS, LINES_MAX, SHARED_PARTS, LuaScript, LuaSource, ScriptError
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:
@@ -161,17 +161,19 @@ def test_an_unknown_part_is_an_error(load: Load) -> None:
         load(GOOD.replace("-- KEYS", "-- uses  nothing_like_it\n-- KEYS"))
 
 
-@pytest.mark.parametrize("part", ["transitions", "../../domains/tasks/scripts/lib/transitions"])
+@pytest.mark.parametrize("part", ["task_agent", "../../domains/tasks/scripts/lib/task_agent"])
 @pytest.mark.parametrize("package", ["claudebench.agents.domains.leases", "claudebench.core.log"])
 def test_a_script_cannot_use_a_part_of_another_domain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, package: str, part: str
 ) -> None:
     """A part of a domain is found for the scripts of this domain, and for no others."""
     monkeypatch.setattr("claudebench.core.store.script._scripts_folder", lambda _: tmp_path)
-    for name, used in (("own", "transitions"), ("foreign", part)):
-        (tmp_path / f"{name}.lua").write_text(f"-- {name}: a probe.\n-- uses  {used}\n-- Returns it.\nreturn reopen")
+    for name, used in (("own", "task_agent"), ("foreign", part)):
+        (tmp_path / f"{name}.lua").write_text(
+            f"-- {name}: a probe.\n-- uses  {used}\n-- Returns it.\nreturn refuse_agent"
+        )
 
-    assert "local function reopen(" in LuaScript("claudebench.core.domains.tasks.schedulers", "own").text
+    assert "local function refuse_agent(" in LuaScript("claudebench.core.domains.tasks.schedulers", "own").text
     with pytest.raises(ScriptError, match="nor among the shared parts"):
         assert LuaScript(package, "foreign").text
 
@@ -219,8 +221,9 @@ def test_an_ellipsis_takes_any_number(load: Load, count: int, fits: bool) -> Non
 
 def test_every_part_is_valid() -> None:
     """The parts have valid headers and unique names, and no part hides a definition of a shared one."""
-    parts = {path: LuaSource(path.stem, path.read_text()) for path in SOURCE.rglob("*.lua") if is_part(path)}
-    shared = {SOURCE / folder for folder in SHARED_PARTS}
+    paths = set(SOURCE.rglob("*.lua")) - set(SOURCE.glob("core/ledger/*_extension.lua"))  # these are replaced
+    parts = {path: LuaSource(path.stem, path.read_text()) for path in paths if is_part(path)}
+    shared = {SOURCE / folder for folder in (*SHARED_PARTS, *LEDGERS)}
 
     assert len({part.name for part in parts.values()}) == len(parts) > 10
     for folder in {path.parent for path in parts}:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from claudebench.core.cluster.leadership import Leadership
 from claudebench.core.domain import Domain
 from claudebench.core.domains.tasks import (
-    comments,
     events,
     examples,
     history,
@@ -19,7 +18,6 @@ from claudebench.core.domains.tasks import (
     schedulers,
     stalled_queues,
     store,
-    suspensions,
     tasks,
 )
 from claudebench.core.domains.tasks.projection import TaskProjection
@@ -51,7 +49,6 @@ def _services(server: Services) -> Iterable[object]:
         Schedulers(placements, server[ComponentStore], server.process, server[Switchover].resume),
         lost_tasks.OpenLosses(server.connection),
         output.ReportStore(server.connection),
-        comments.CommentStore(server.connection),
         output.OutputStore(server.connection, server[EventLog]),
         stalled_queues.StalledQueues(server.connection, server.given_ms),
     )
@@ -64,10 +61,8 @@ DOMAIN = Domain(
         tasks,
         output,
         history,
-        comments,
         importing,
         lost_tasks,
-        suspensions,
         events,
         examples,
         projection,

@@ -43,8 +43,6 @@ COMPLETE = LuaScript(__package__, "complete", is_frequent=True)
 FAIL = LuaScript(__package__, "fail")
 RELEASE = LuaScript(__package__, "release")
 UNASSIGN = LuaScript(__package__, "unassign")
-ASK = LuaScript(__package__, "ask")
-ANSWER = LuaScript(__package__, "answer")
 SPLIT = LuaScript(__package__, "split")
 CANCEL = LuaScript(__package__, "cancel")
 DELETE = LuaScript(__package__, "delete")
@@ -58,7 +56,7 @@ RETIRE = LuaScript(__package__, "retire")
 SET_AGING = LuaScript(__package__, "set_aging")
 SCRIPTS = (
     *(CREATE, CLAIM, ASSIGN, RENEW, COMPLETE, FAIL, RELEASE, UNASSIGN, CANCEL, UPDATE, RETRY, DELETE, GET, LIST),
-    *(COUNTS, WAITING, BACKLOG, RETIRE, SET_AGING, ASK, ANSWER, SPLIT),
+    *(COUNTS, WAITING, BACKLOG, RETIRE, SET_AGING, SPLIT),
 )
 FINISHED_MAX = 200_000
 DAY_MS = 86_400_000
@@ -211,7 +209,7 @@ class TaskStore:
         return Change(position.decode(), model.TaskAssignResult(f"t-{n}", instance, iso(assigned_ms), epoch))
 
     async def renew(self, origin: Origin, n: int, fence: tuple[str, str], lease_ms: int) -> Change[model.Task]:
-        return _task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
+        return read_task_change(await self.connection.change(RENEW, origin, n, *fence, lease_ms))
 
     async def complete(
         self, origin: Origin, n: int, fence: tuple[str, str], result: bytes
@@ -230,19 +228,7 @@ class TaskStore:
         self, origin: Origin, n: int, fence: tuple[str, str], delay_ms: int = 0, *, counted: bool = True
     ) -> Change[model.Task]:
         """Return a task to its queue after `delay_ms`. Too many `counted` releases make it a dead letter."""
-        return _task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
-
-    async def ask(self, origin: Origin, n: int, fence: tuple[str, str], text: str, kind: str) -> Change[model.Task]:
-        """Release a task until a user has answered the question `text`."""
-        return _task_change(await self.connection.change(ASK, origin, n, *fence, _encode(text), kind))
-
-    async def answer(self, origin: Origin, request: model.TaskAnswerRequest, by: str) -> Change[model.Task]:
-        """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
-        n = model.task_number(request.id)
-        epoch = "" if request.epoch is None else request.epoch
-        text = _encode(request.text) if request.text else ""
-        flags = (int(request.accept), int(request.without_work))
-        return _task_change(await self.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
+        return read_task_change(await self.connection.change(RELEASE, origin, n, *fence, delay_ms, int(counted)))
 
     async def split(
         self,
@@ -264,20 +250,20 @@ class TaskStore:
         packed = pack_tasks(parts, member, parent_id=parent.id, **inherited)
         reply = await self.connection.change(SPLIT, origin, n, *fence, *packed, self.queue_max, self.priority_aging)
         await self.connection.witness.reserve(origin.workspace)  # so that no new id is reused after a data loss
-        return _task_change(reply)
+        return read_task_change(reply)
 
     async def cancel(self, origin: Origin, n: int, reason: str) -> Change[model.Task]:
-        return _task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
+        return read_task_change(await self.connection.change(CANCEL, origin, n, _encode(reason)))
 
     async def unassign(self, origin: Origin, n: int, holder: str = "", *, denied: bool) -> Change[model.Task]:
         """Release a task from its holder, or only from `holder`. `denied` keeps that one from claiming it at once."""
-        return _task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
+        return read_task_change(await self.connection.change(UNASSIGN, origin, n, holder, int(denied)))
 
     async def update(
         self, origin: Origin, n: int, updates: model.TaskUpdates, fence: tuple[str, str], *, is_person: bool
     ) -> Change[model.Task]:
         changes = _pack(_changes(updates, is_person=is_person))
-        return _task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
+        return read_task_change(await self.connection.change(UPDATE, origin, n, *fence, changes))
 
     async def retry(
         self, origin: Origin, n: int, epoch: int | None = None, *, is_person: bool, agent: str | None = None
@@ -286,7 +272,7 @@ class TaskStore:
         ended_epoch = "" if epoch is None else epoch
         has_choice = int(agent is not None)
         reply = await self.connection.change(RETRY, origin, n, ended_epoch, int(is_person), has_choice, agent or "")
-        return _task_change(reply)
+        return read_task_change(reply)
 
     async def delete(self, origin: Origin, n: int) -> Change[model.TaskDeleteResult]:
         (position,) = await self.connection.change(DELETE, origin, n)
@@ -424,7 +410,7 @@ def _unserved(queue: TaskQueue) -> model.UnservedTasks:
     return model.UnservedTasks(roles, queue.tasks, queue.waiting_ms, type_ or UNSET, member or UNSET, agent or UNSET)
 
 
-def _task_change(reply: list[Any]) -> Change[model.Task]:
+def read_task_change(reply: list[Any]) -> Change[model.Task]:
     position, n, *stored = reply
     return Change(position.decode(), read_task(n, StoredTask(*stored)))
 

@@ -1,7 +1,7 @@
 -- finish: ends a task for the session that works on it. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep session task attempts queue path_leases unlanded_work refuse event pull_requests
+-- uses  presence sweep session task attempts queue path_leases refuse event task_extension
 -- KEYS  work
 -- ARGV  given_ms actor meta n outcome summary result
 -- `outcome` is `completed`, `failed` or `given_back`, `summary` a JSON string, `result` JSON. Returns {position, n}.
@@ -11,7 +11,7 @@ if session ~= actor and n == '' then n = redis.call('HGET', k_work(actor), 'ende
 local t, refusal = choose(session, n)
 if refusal then return refusal end
 if is_taken_over(t) then return refuse_asking(t) end
-refusal = outcome == 'completed' and not finished(t) and refuse_unlanded(t)
+refusal = outcome == 'completed' and not finished(t) and refuse_result(t)
 if refusal then return refusal end
 local id = 't-' .. t.n
 local is_mine = t.owner == session
@@ -43,7 +43,7 @@ if not current_tasks(session)[2] then release_all_paths(session, 'task ended') e
 if outcome == 'given_back' then return {give_back(t, 'released'), t.n} end
 if outcome == 'completed' then
   finish(t, 'completed', 'result', result)
-  delete_pull_if_empty(t)
+  after_completion(t)
   return {emit('task.completed', id, '{' .. task_members(t) .. ',"fenced":true,"result":' .. result .. '}'), t.n}
 end
 finish(t, 'failed', 'error', summary)

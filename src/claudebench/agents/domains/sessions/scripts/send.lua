@@ -1,6 +1,6 @@
 -- send: sends a message to an agent session. From the agent's user in person, it is an instruction.
 --
--- uses  presence sweep session task persons agent_sessions instructions refuse event
+-- uses  presence sweep session task persons agent_sessions instructions refuse event task_extension
 -- KEYS  inst session
 -- ARGV  given_ms actor meta to by text is_relayed
 -- `text` is a JSON string. Returns {position, n, reader, state of the reader} like comment_task.lua, and the outlook of

@@ -1,7 +1,7 @@
 -- unregister: deletes an instance and releases its tasks.
 --
 -- flags  allow-oom
--- uses  sweep attempts path_leases event refuse
+-- uses  sweep attempts event refuse instance_extension
 -- KEYS  inst held alive offline
 -- ARGV  given_ms actor meta instance died
 -- Returns {position, n, ...} with the released tasks.
@@ -26,6 +26,6 @@ end
 redis.call('DEL', k_inst(instance))
 redis.call('ZREM', k_alive, instance)
 redis.call('ZREM', k_offline, instance)
-release_all_paths(instance, 'session ended')
+after_instance_ended(instance)
 reply[1] = emit('instance.unregistered', instance, cjson.encode({instanceId = instance}))
 return reply

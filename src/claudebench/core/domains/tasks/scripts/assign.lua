@@ -2,7 +2,7 @@
 -- Assessment: ASSIGN_TASK_WITH_LOAD_BALANCING
 --
 -- flags  allow-oom
--- uses  presence sweep queue ownership refuse
+-- uses  presence sweep queue ownership refuse task_extension
 -- KEYS  reserved wake
 -- ARGV  given_ms actor meta n instance
 -- Returns {position, epoch, now_ms}.

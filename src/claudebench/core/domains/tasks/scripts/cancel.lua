@@ -1,7 +1,7 @@
 -- cancel: ends an unfinished task. Its holder is refused from then on. A repeated call changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep ownership agent_sessions unlanded_work refuse event
+-- uses  presence sweep ownership refuse event task_extension
 -- ARGV  given_ms actor meta n reason
 -- Returns {position, n, doc, row, result, error, text, metadata}. `reason` is JSON.
 local t = load_task(n)
@@ -10,11 +10,7 @@ if refuse_task(t) then return refuse_task(t) end
 if t.status == 'cancelled' then return {last_position(), t.n, unpack(stored(n))} end
 if finished(t) then return refuse(CONFLICT, 'the task is already ' .. t.status, 'status', t.status) end
 
-send_message(reader_of(t), '', nil, '"Your task t-' .. t.n .. ' was cancelled. Stop working on it, and tell the user."')
-if has_unlanded_work(t) then
-  add_comment(t.n, 'claudebench', '"The task was cancelled before its work had landed. The work is kept: '
-    .. '`claudebench task takeover t-' .. t.n .. '` opens it for the user."')
-end
+before_cancellation(t)
 finish(t, 'cancelled', 'error', reason)
 local payload = '{' .. task_members(t) .. ',"error":' .. reason .. '}'
 return {emit('task.cancelled', 't-' .. t.n, payload), t.n, unpack(stored(n))}

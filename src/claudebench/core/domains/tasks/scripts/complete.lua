@@ -1,7 +1,7 @@
 -- complete: completes a task for its holder. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event pull_requests deferred
+-- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event deferred task_extension
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)
@@ -17,7 +17,7 @@ if resume_parts(t) then
 end
 defer_writes(shared.calls)
 finish(t, 'completed', 'result', result)
-delete_pull_if_empty(t)
+after_completion(t)
 local fenced = epoch ~= '' and 'true' or 'false'
 local result_json = result ~= '' and result or 'null,"resultGiven":false'
 local payload = '{' .. task_members(t) .. ',"fenced":' .. fenced .. ',"result":' .. result_json .. '}'

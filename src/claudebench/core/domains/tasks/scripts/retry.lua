@@ -1,6 +1,6 @@
 -- retry: resets a finished task to pending. Only a user can retry a dead letter.
 --
--- uses  presence sweep task task_agent transitions refuse event
+-- uses  presence sweep task task_agent transitions refuse event task_extension
 -- ARGV  given_ms actor meta n epoch is_person has_choice choice
 -- `epoch` is the epoch in which the task ended, or ''. If `has_choice` is 1, `choice` replaces the task's agent.
 -- Returns {position, n, doc, row, result, error, text, metadata}.

@@ -2,7 +2,7 @@
 -- Assessment: TASK_UPDATE
 --
 -- flags  allow-oom
--- uses  presence sweep transitions claiming task task_agent queue unlanded_work refuse ownership event pull_requests
+-- uses  presence sweep transitions claiming task task_agent queue refuse ownership event task_extension
 -- KEYS  task held reserved ls
 -- ARGV  given_ms actor meta n instance epoch update
 -- `update` is a `TaskChanges` (MessagePack). It appends no event if nothing changes.
@@ -79,7 +79,7 @@ if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if is_stale(t, epoch) then return stale(t, CHANGED_HANDS) end
 local caller = instance ~= '' and instance or actor
 if refuse_task(t) and not is_open_to_others(t, new, caller) then return refuse_task(t) end
-if new.metadata and is_task_worktree(new.metadata.worktree) then t.options.had_worktree = true end
+if new.metadata then note_metadata(t, new.metadata) end
 new.metadata = new.metadata and merge_metadata(t, new.metadata)
 if new.metadata and #new.metadata > METADATA_MAX then
   return refuse(LIMIT, 'the metadata of the task are too large', 'reason', 'metadata', 'limit', METADATA_MAX)
@@ -122,7 +122,7 @@ elseif changes_status then
   local outcome = ',"fenced":' .. tostring(epoch ~= '')
   if status == 'completed' then
     finish(t, status, 'result', '')
-    delete_pull_if_empty(t)
+    after_completion(t)
     outcome = outcome .. ',"result":null,"resultGiven":false'
     position = emit('task.completed', 't-' .. t.n, '{' .. task_members(t) .. outcome .. '}')
   else

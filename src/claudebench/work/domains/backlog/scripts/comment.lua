@@ -1,6 +1,6 @@
 -- comment: adds a comment to a task. An agent that works on the task reads it.
 --
--- uses  presence sweep task persons agent_sessions instructions refuse
+-- uses  presence sweep task persons agent_sessions instructions refuse task_extension
 -- KEYS  session
 -- ARGV  given_ms actor meta n by text is_relayed
 -- `text` is a JSON string. Returns {position, now_ms, the instruction's number or 0, outlook}.

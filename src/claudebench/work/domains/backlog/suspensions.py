@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
@@ -11,13 +12,39 @@ from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.base.secrets.redaction import masked
 from claudebench.core.domains.tasks import model
 from claudebench.core.domains.tasks.examples import CLAIMED, HOLDER, LATER, example_task
-from claudebench.core.domains.tasks.store import TaskStore
+from claudebench.core.domains.tasks.store import TaskStore, read_task_change
 from claudebench.core.patterns.label import Consistency
 from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
-from claudebench.core.rpc.context import Context
+from claudebench.core.rpc.context import Change, Context
+from claudebench.core.store.script import LuaScript
 from claudebench.errors import Conflict, LimitReached, NotFound, Stale
+
+if TYPE_CHECKING:
+    from claudebench.core.store.origin import Origin
+
+ASK = LuaScript(__package__, "ask")
+ANSWER = LuaScript(__package__, "answer")
+SCRIPTS = (ASK, ANSWER)
+
+
+async def store_question(
+    tasks: TaskStore, origin: Origin, n: int, fence: tuple[str, str], text: str, *, kind: str
+) -> Change[model.Task]:
+    """Release a task until a user has answered the question `text`."""
+    return read_task_change(await tasks.connection.change(ASK, origin, n, *fence, msgspec.json.encode(text), kind))
+
+
+async def store_answer(
+    tasks: TaskStore, origin: Origin, request: model.TaskAnswerRequest, by: str
+) -> Change[model.Task]:
+    """Store the answer of the user `by`. The task can then be claimed again, or is completed with `accept`."""
+    n = model.task_number(request.id)
+    epoch = "" if request.epoch is None else request.epoch
+    text = msgspec.json.encode(request.text) if request.text else ""
+    flags = (int(request.accept), int(request.without_work))
+    return read_task_change(await tasks.connection.change(ANSWER, origin, n, epoch, by, text, *flags))
 
 
 class TaskAskRequest(model.HeldTaskRequest, kw_only=True):
@@ -35,7 +62,9 @@ async def ask(request: TaskAskRequest, context: Context, tasks: TaskStore) -> mo
     """Release a task until a user answers a question. This uses no attempt, and nobody can claim it meanwhile."""
     origin = context.origin(request.instance_id or "")
     question = masked(request.question)
-    return context.record_change(await tasks.ask(origin, request.number, request.fence, question, request.kind))
+    return context.record_change(
+        await store_question(tasks, origin, request.number, request.fence, question, kind=request.kind)
+    )
 
 
 @handler("task.answer", consistency=Consistency.LINEARIZABLE, right="answer")
@@ -44,7 +73,7 @@ async def answer(request: model.TaskAnswerRequest, context: Context, tasks: Task
     if request.text:
         request.text = masked(request.text)
     return context.record_change(
-        await tasks.answer(context.origin(), request, context.identity.name_author(instance=""))
+        await store_answer(tasks, context.origin(), request, context.identity.name_author(instance=""))
     )
 
 

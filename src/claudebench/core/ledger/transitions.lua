@@ -1,5 +1,5 @@
 -- transitions: checks the holder of a task, and reopens and deletes tasks.
--- uses  task queue unlanded_work refuse dependencies changes reopening split_tasks
+-- uses  task queue refuse dependencies reopening split_tasks task_extension
 -- KEYS  task own dead finished comments waits stuck dependents ls labelled children asking
 
 -- In the checks below, `instance` and `epoch` are '' if the caller did not send them. `status` is the status that
@@ -63,12 +63,12 @@ end
 -- the task would not help. A former holder, and a task that has ended, are left to not_holder.
 local function refuse_completion(t, epoch)
   if is_stale(t, epoch) or (finished(t) and t.status ~= 'failed') then return nil end
-  return refuse_unlanded(t)
+  return refuse_result(t)
 end
 
 -- Returns an error if the task cannot be reopened. Only a user, not an agent, can reopen a dead letter.
 local function refuse_reopen(t, is_person)
-  if t.options.needs_approval then return refuse_unapproved(t) end
+  if refuse_retry(t) then return refuse_retry(t) end
   if not t.dead or is_person then return refuse_kind(t.sig) end
   local token = calling_member() == '' and 'the operator token' or "the member's own token, not their agents' token"
   return refuse(UNAUTHORIZED, 'retrying a dead letter needs ' .. token, 'reason', 'person')
@@ -110,8 +110,7 @@ local function forget(tasks)
     if t.options.parent then drop(removals, k_children(t.options.parent), t.n) end
     if t.owner ~= '' then drop(removals, k_own(t.owner), t.n) end
     if t.waiting > 0 then remove_from_dependencies(t) end
-    local c = change_of(t)
-    if c and not is_closed_change(c) then delete_change(c) end
+    before_forgetting(t)
     table.insert(keys, k_task(t.n))
     table.insert(keys, k_comments(t.n))
     table.insert(keys, k_dependents(t.n))
