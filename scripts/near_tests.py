@@ -27,14 +27,14 @@ NO_SUBJECTS = {"src", "claudebench", "core", "domains", "scripts", "tests"}
 FOLDERS = {".lua": {"scripts", "model"}, ".md": {"docs"}}  # whose tests come first for a kind of file
 # Tests that read all files of a kind, and so name none of them.
 READERS = {
-    "*/domains/tasks/*.py": ("integration/tasks/test_task_fields.py",),
+    "*/domains/tasks/*.py": ("integration/core/tasks/test_task_fields.py",),
     "*/tables.py": ("unit/core/record/test_database.py",),
     "*/claudebench/agents/*": ("unit/agents/test_known_agents.py",),
     "*.lua": ("model/test_planted_bugs.py",),
     "*/rulesets/*.toml": (
-        "unit/guard/test_builtin_rules.py",
-        "unit/guard/test_engine.py",
-        "unit/guard/rules/test_rule_packs.py",
+        "unit/agents/guard/test_builtin_rules.py",
+        "unit/agents/guard/test_engine.py",
+        "unit/agents/guard/rules/test_rule_packs.py",
     ),
     "*.md": ("docs/test_assessment.py", "docs/test_glossary.py", "docs/test_links.py"),
     "docs/reference/*": ("docs/test_reference_pages.py",),

@@ -127,7 +127,7 @@ CALLERS = {
     "member": ("a user with the role `member`", Identity("member", "ada")),
     "operator": ("the owner with the operator token, or a user with the role `operator`", Identity("operator")),
 }
-"""The kinds of callers. `tests/integration/members/test_rights_table.py` needs a client for each."""
+"""The kinds of callers. `tests/integration/core/members/test_rights_table.py` needs a client for each."""
 OTHER_REQUESTS = (
     "Reading events, event streams, dashboard pages and `/metrics` needs the `read` right. A caller that is "
     "restricted to certain workspaces cannot read `/metrics`.\n\n"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.integration.resilience import test_resilience
+from tests.integration.core.resilience import test_resilience
 
 
 def test_the_page_lists_every_promise() -> None:

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tests.integration.apps.test_app_handlers import paths
+from tests.integration.core.apps.test_app_handlers import paths
 
 from claudebench.testing import eventually, serve
 

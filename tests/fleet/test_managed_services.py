@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 from tests.integration.cli.test_cli_doctor import doctor
 from tests.integration.command_line import run_command
-from tests.integration.store.test_store_requirements import USER
+from tests.integration.core.store.test_store_requirements import USER
 from tests.integration.stream_clients import open_subscribed
 from tests.support.postgres import postgres
 from tests.support.tables import for_each_row

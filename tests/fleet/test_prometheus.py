@@ -15,7 +15,7 @@ from urllib.request import urlopen
 
 import pytest
 import pytest_asyncio
-from tests.integration.tasks.test_tasks import free_port
+from tests.integration.core.tasks.test_tasks import free_port
 
 from claudebench.server.metrics.alerts import ALERTS, rule_file
 from claudebench.server.metrics.grafana import dashboard

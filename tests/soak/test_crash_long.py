@@ -11,7 +11,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration.fleet.test_liveness import Beating, elapsed
+from tests.integration.core.fleet.test_liveness import Beating, elapsed
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 
 from claudebench.testing import eventually

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.scripts.test_lua_list import FILTERS, ORDERS
+from tests.scripts.core.test_lua_list import FILTERS, ORDERS
 
 from claudebench.bench.seed import (
     StorePipeline,

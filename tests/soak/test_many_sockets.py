@@ -8,8 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
+from tests.integration.server.transports.test_websocket import heard_until_closed
 from tests.integration.stream_clients import open_subscribed
-from tests.integration.transports.test_websocket import heard_until_closed
 
 from claudebench.server.transports import streams
 from claudebench.testing import eventually, serve

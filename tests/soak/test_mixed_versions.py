@@ -9,8 +9,8 @@ import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration.store.test_upgrade import is_outdated
-from tests.integration.tasks.test_tasks import REDIS, redis
+from tests.integration.core.store.test_upgrade import is_outdated
+from tests.integration.core.tasks.test_tasks import REDIS, redis
 from tests.scripts.server_load import ServerLoad
 from tests.support.stores import python_path
 

@@ -8,7 +8,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.integration.fleet.test_liveness import elapsed
+from tests.integration.core.fleet.test_liveness import elapsed
 from tests.integration.record_checks import check_record, differences, is_caught_up, run_steps
 from tests.scripts.server_load import ServerLoad, store_of
 

@@ -14,7 +14,7 @@ from claudebench.work.merge_queue.pull_branch.records import PullRequestRecords
 
 if TYPE_CHECKING:
     from claudebench.testing import RawClient
-    from claudebench.work.forge.api.model import CiState
+    from claudebench.work.change import CiState
 
 SHOP = ForgeRepository("https://github.com", "acme", "shop")
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tests.integration.command_line import CommandResult
 
 SOURCE = Path(__file__).parents[3] / "src"
-CORPUS = Path(__file__).parents[2] / "unit" / "guard" / "corpus.toml"
+CORPUS = Path(__file__).parents[2] / "unit" / "agents" / "guard" / "corpus.toml"
 DONE = 0
 FAILED = 1
 USAGE = 2

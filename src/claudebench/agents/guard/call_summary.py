@@ -10,7 +10,6 @@ import msgspec
 
 from claudebench.agents.guard.facts.tools import (
     ARGUMENT_FIELDS,
-    LINE_FIELDS,
     PATCH_FIELDS,
     PATH_FIELDS,
     kind_of,
@@ -19,7 +18,7 @@ from claudebench.agents.guard.facts.tools import (
     paths_of,
 )
 from claudebench.agents.guard.model import ToolCall
-from claudebench.base.secrets.redaction import find_candidates, mask_json, masked
+from claudebench.base.secrets.redaction import LINE_FIELDS, find_candidates, mask_json, masked
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -31,7 +31,7 @@ from claudebench.testing import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-# Without functions, which `tests/scripts/test_lua_functions.py` tests on a real store.
+# Without functions, which `tests/scripts/core/test_lua_functions.py` tests on a real store.
 CLAIM, CREATE = (LuaScript("claudebench.core.domains.tasks", name) for name in ("claim", "create"))
 INFO = b"redis_version:7.2.4\r\nvalkey_version:9.1.2\r\n"
 HUGE = "x" * 2**20

@@ -16,8 +16,8 @@ import msgspec
 
 from claudebench.agents.domains.approvals.model import Covers
 from claudebench.agents.guard.call_summary import NOTE_FIELDS, identify_call, mask_start
-from claudebench.agents.guard.facts.tools import FOLDER_FIELDS, LINE_FIELDS, kind_of, language_of, lines_of, paths_of
-from claudebench.base.secrets.redaction import mask_json, masked
+from claudebench.agents.guard.facts.tools import FOLDER_FIELDS, kind_of, language_of, lines_of, paths_of
+from claudebench.base.secrets.redaction import LINE_FIELDS, mask_json, masked
 from claudebench.errors import LimitReached
 
 if TYPE_CHECKING:

@@ -1,7 +1,7 @@
 """Parses PowerShell code.
 
 PowerShell has two modes. A statement that begins with a name is a command, whose arguments need no quotes; any other is
-an expression. `tests/unit/shell/test_powershell_parser.py` compares the result with the parser of PowerShell itself.
+an expression. `tests/unit/base/shell/test_powershell_parser.py` compares the result with the parser of PowerShell itself.
 """
 
 from __future__ import annotations
