@@ -12,8 +12,8 @@ RUN apt-get update \
 ENV PATH=/opt/claudebench/bin:$PATH
 
 WORKDIR /usr/src/claudebench
-COPY requirements.txt ./
-RUN pip install --no-cache-dir --require-hashes --only-binary :all: --requirement requirements.txt
+COPY requirements/runtime.txt ./
+RUN pip install --no-cache-dir --require-hashes --only-binary :all: --requirement runtime.txt
 COPY . ./
 RUN pip install --no-cache-dir --no-deps --no-build-isolation .
 

@@ -34,7 +34,7 @@ from claudebench.agents.guard.rules.rule_set import RuleSet
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-CORPUS = Path(__file__).parents[2] / "tests" / "unit" / "guard" / "corpus.toml"
+CORPUS = Path(__file__).parents[2] / "tests" / "unit" / "agents" / "guard" / "corpus.toml"
 LENGTH = 16 * 1024
 RULES = (10, 100, 1_000)
 HOSTILE = {

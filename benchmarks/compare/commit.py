@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SOURCE = "src"
-REQUIREMENTS = "requirements.txt"
+REQUIREMENTS = "requirements/runtime.txt"
+EARLIER_REQUIREMENTS = "requirements.txt"  # as in commit 3bb029871, against which the speed is kept
+PINS = "pins.txt"  # the copy of either file, beside the source
 
 
 class CommitNotRunnable(SettingsError):
@@ -62,10 +64,10 @@ def load_commit(name: str | None, folder: Path, report: Callable[[str], None]) -
     target = folder / commit_id
     if commit_id.endswith("-dirty"):
         shutil.copytree(Path(repository, SOURCE), target / SOURCE, ignore=shutil.ignore_patterns("__pycache__"))
-        shutil.copy(Path(repository, REQUIREMENTS), target)
+        shutil.copy(Path(repository, REQUIREMENTS), target / PINS)
     elif not target.exists():
         _extract(repository, commit_id, target)
-    python = _find_python(target / REQUIREMENTS, folder, report)
+    python = _find_python(target / PINS, folder, report)
     # Where PYTHONDONTWRITEBYTECODE is set, each start would compile all modules again.
     _run(str(python), "-m", "compileall", "-q", str(target / SOURCE), error="its code cannot be compiled")
     return CommitSource(commit_id, "".join(filter(str.isprintable, subject)), target / SOURCE, python)
@@ -74,9 +76,11 @@ def load_commit(name: str | None, folder: Path, report: Callable[[str], None]) -
 def _extract(repository: str, commit_id: str, target: Path) -> None:
     archive = target.with_suffix(".tar")
     missing = f"{commit_id[:9]} has no {SOURCE} and {REQUIREMENTS}; change to your clone of ClaudeBench"
-    _git("-C", repository, "archive", "-o", str(archive), commit_id, SOURCE, REQUIREMENTS, error=missing)
+    requirements = _git("-C", repository, "ls-tree", "--name-only", commit_id, REQUIREMENTS) or EARLIER_REQUIREMENTS
+    _git("-C", repository, "archive", "-o", str(archive), commit_id, SOURCE, requirements, error=missing)
     target.mkdir()
     _run("tar", "-xf", str(archive), "-C", str(target), error="its files cannot be written")
+    (target / requirements).rename(target / PINS)
 
 
 def _find_python(requirements: Path, folder: Path, report: Callable[[str], None]) -> Path:

@@ -45,10 +45,10 @@ LAYERS = {
     "HTTP and access": ("claudebench/server/transports/", "claudebench/server/access/", "claudebench/server/router.py"),
     "validation and policy": ("claudebench/core/rpc/", "claudebench/core/resilience/"),
     "traces and metrics": ("claudebench/core/telemetry/", "claudebench/trace_context.py"),
-    "guard": ("claudebench/guard/", "claudebench/shell/"),
-    RECORD: ("claudebench/core/record/", "claudebench/domains/audit/", "claudebench/server/record.py"),
+    "guard": ("claudebench/agents/guard/", "claudebench/base/shell/"),
+    RECORD: ("claudebench/core/record/", "claudebench/core/domains/audit/", "claudebench/server/record.py"),
     "connection to the store": ("claudebench/core/store/",),
-    "handlers": ("claudebench/domains/", "claudebench/agents/", "claudebench/core/"),
+    "handlers": ("claudebench/work/domains/", "claudebench/agents/", "claudebench/core/"),
     "rest of the server": ("claudebench/",),
 }
 """A file belongs to the first layer that has the beginning of its path."""

@@ -14,8 +14,8 @@ from claudebench.server.app import CATALOGUE, COMMANDS
 ROOT = Path(__file__).parents[2]
 ASSESSMENT = ROOT / "docs" / "assessment.md"
 DOCUMENTS = [*sorted((ROOT / "docs").rglob("*.md")), *sorted(ROOT.glob("*.md")), ROOT / "llms.txt"]
-TOP = ("src", "tests", "docs", "scripts", "benchmarks", ".ci")
-ROOT_FILES = re.compile(r"[A-Z]+\.md|LICENSE|pyproject\.toml|requirements(-test)?\.txt")
+TOP = ("src", "tests", "docs", "scripts", "benchmarks", "requirements", ".ci")
+ROOT_FILES = re.compile(r"[A-Z]+\.md|LICENSE|pyproject\.toml")
 IN_BACKTICKS = re.compile(r"`([^`\n]+)`")
 FENCED = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 NAME = re.compile(r"(task|hook|instance|system)\.[a-z_]+(\.[a-z_]+)*")

@@ -80,7 +80,7 @@ def test_the_wheel_is_complete(wheel: Path) -> None:
     }
 
     assert names == wanted
-    assert {"claudebench/py.typed", "claudebench/guard/rulesets/builtin/deleting.toml"} <= names
+    assert {"claudebench/py.typed", "claudebench/agents/guard/rulesets/builtin/deleting.toml"} <= names
     assert any(name.endswith(".lua") for name in names)
 
 

@@ -396,7 +396,15 @@ def test_importing_the_client_does_not_import_the_server() -> None:
     script = "from claudebench import AsyncClient, Client; import sys; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     loaded = done.stdout.split()
-    unwanted = ("claudebench.server", "claudebench.core", "claudebench.domains", "uvloop", "click", "sqlalchemy")
+    unwanted = (
+        "claudebench.server",
+        "claudebench.core",
+        "claudebench.agents",
+        "claudebench.work",
+        "uvloop",
+        "click",
+        "sqlalchemy",
+    )
 
     assert [name for name in loaded if name.startswith(unwanted)] == []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 CLAIM_SCRIPT = CostPart("task.claim", "store", "store scripts", "tasks.claim")
-PARSER = CostPart("hook.pre_tool", "server", "guard", "parse (claudebench/shell/parser.py)")
+PARSER = CostPart("hook.pre_tool", "server", "guard", "parse (claudebench/base/shell/parser.py)")
 COSTS = {
     CLAIM_SCRIPT: 40.0,
     CostPart("task.claim", "store", "store, outside of scripts", ""): 20.0,
@@ -101,7 +102,10 @@ def test_a_sample_belongs_to_the_innermost_function_of_claudebench() -> None:
     code = compile_call("/tmp/1/src/claudebench/agents/guard/engine.py")
     library = compile_call("/home/ada/claudebench/.venv/lib/python3.11/site-packages/msgspec/json.py")
 
-    assert code(library, lambda: find_function(sys._getframe().f_back)) == ("claudebench/guard/engine.py", "call")
+    assert code(library, lambda: find_function(sys._getframe().f_back)) == (
+        "claudebench/agents/guard/engine.py",
+        "call",
+    )
 
 
 def test_a_failed_comparison_does_not_exit_as_a_slower_commit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,7 +120,7 @@ def test_a_commit_is_read_from_the_history(tmp_path: Path, monkeypatch: pytest.M
     repository = create_repository(tmp_path / "clone")
     (repository / "src").mkdir()
     (repository / "src" / "code.py").write_text("committed")
-    (repository / "requirements.txt").write_bytes((Path(__file__).parents[3] / "requirements.txt").read_bytes())
+    shutil.copytree(Path(__file__).parents[3] / "requirements", repository / "requirements")
     git(repository, "add", ".")
     git(repository, "commit", "--quiet", "--message=second")
     (repository / "src" / "code.py").write_text("changed")
@@ -132,5 +136,5 @@ def test_a_commit_is_read_from_the_history(tmp_path: Path, monkeypatch: pytest.M
     assert git(repository, "status", "--short") == "M src/code.py"
     with pytest.raises(CommitNotRunnable, match="there is no commit main~5"):
         load_commit("main~5", tmp_path, report=print)
-    with pytest.raises(CommitNotRunnable, match=r"has no src and requirements\.txt"):
+    with pytest.raises(CommitNotRunnable, match=r"has no src and requirements/runtime\.txt"):
         load_commit("HEAD~1", tmp_path, report=print)
