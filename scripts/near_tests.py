@@ -2,7 +2,7 @@
 
     python -m scripts.near_tests [FILE...]
 
-`find_near_tests` has the rules. They use names and imports only, so they can miss a test; `scripts/test` runs all.
+`find_near_tests` has the rules. They use names and imports only, so they can miss a test that CI runs.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ TIME_S = 35.0  # no test starts later
 FILES_MAX = 25  # more would only take time to collect
 FILES_SHOWN = 8
 ON_REQUEST = ("browser", "clients", "fleet", "forge", "soak", "wheel")  # folders of tests that need `-m`
-NO_SUBJECTS = {"src", "claudebench", "core", "domains", "scripts", "tests"}
+NO_SUBJECTS = {"src", "claudebench", "agents", "base", "core", "work", "domains", "scripts", "tests"}
 FOLDERS = {".lua": {"scripts", "model"}, ".md": {"docs"}}  # whose tests come first for a kind of file
 # Tests that read all files of a kind, and so name none of them.
 READERS = {
     "*/domains/tasks/*.py": ("integration/core/tasks/test_task_fields.py",),
     "*/tables.py": ("unit/core/record/test_database.py",),
-    "*/claudebench/agents/*": ("unit/agents/test_known_agents.py",),
+    "*/agents/adapters/*": ("unit/agents/test_known_agents.py",),
+    "*/work/presets/*": ("unit/agents/test_known_agents.py",),
     "*.lua": ("model/test_planted_bugs.py",),
     "*/rulesets/*.toml": (
         "unit/agents/guard/test_builtin_rules.py",
@@ -61,15 +62,15 @@ def find_near_tests(changed: Path) -> list[Path]:
     if changed.name == "conftest.py":
         related = [test for test in tests if test.is_relative_to(changed.parent)]
     if folders := FOLDERS.get(changed.suffix):
-        related += [test for test in tests if changed.suffix == ".lua" and test.parent.name in folders]
-        related.sort(key=lambda test: test.parent.name not in folders)
+        related += [test for test in tests if changed.suffix == ".lua" and test.parts[1] in folders]
+        related.sort(key=lambda test: test.parts[1] not in folders)
     return list(dict.fromkeys([*readers, *(test for test in related if _is_named(test, changed.stem)), *related]))
 
 
 def _find_tests_of_subject(changed: Path) -> list[Path]:
     packages = [name for name in reversed(changed.parent.parts) if name not in NO_SUBJECTS and "src" in changed.parts]
     in_folder = [test for name in packages for test in _read_tests() if name in test.parent.parts]
-    domain = packages[-1] if packages and changed.parts[2] in {"domains", "core"} else ""
+    domain = packages[-1] if packages and not {"domains", "core"}.isdisjoint(changed.parts) else ""
     return [*in_folder, *(test for test in _read_tests() if domain and _is_named(test, domain))]
 
 
@@ -132,7 +133,7 @@ def main() -> int:
     code = pytest.main(["-q", "-rfE", *map(str, tests[:FILES_MAX])], [budget]) if tests else 0
     _print_files("no test is near", [path for path, found in near.items() if not found])
     _print_files("no time for all tests of", [*budget.unfinished, *tests[FILES_MAX:]])
-    print(f"check: left out mypy and {len(_read_tests()) - len(tests)} other test files; scripts/test runs everything")
+    print(f"check: left out mypy and {len(_read_tests()) - len(tests)} other test files; scripts/test --all runs them")
     return int(code not in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED})
 
 

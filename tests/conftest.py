@@ -16,9 +16,8 @@ import pytest
 import pytest_asyncio
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
-from hypothesis.internal.conjecture import providers
 from tests.scripts.private_store import private_store
-from tests.support import leftovers, stores, time_limit
+from tests.support import leftovers, stores, tiers, time_limit
 from tests.support.fork_launcher import ForkLauncher
 from tests.support.numbers import restart_numbers
 from tests.support.postgres import Postgres, postgres
@@ -37,10 +36,11 @@ WORKER_VARIABLES = ("EPOCH", "IN_SANDBOX", "TASK", "TOKEN", "URL", "WORKSPACE")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    """Add `--store` and `--counts`."""
+    """Add `--store`, `--counts` and `--tier`."""
     parser.addoption("--store", choices=stores.ENGINES, help="run all tests on this engine")
     parser.addoption("--counts", choices=("totals", "functions", "write"), help="print or record those of test_counts")
     pluginmanager.register(stores)
+    pluginmanager.register(tiers)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -76,7 +76,11 @@ def _log_plain_tracebacks() -> None:
 
 
 def _configure_hypothesis(*, is_soak: bool) -> None:
-    """Use the same few examples in each run, except in `soak` runs. Examples have no time limit."""
+    """Use a fixed seed and few examples, except in `soak` runs. Examples have no time limit.
+
+    Hypothesis also draws the texts and the numbers from 100 upwards that it finds in our source. A test whose examples
+    must not change with the source therefore draws only small numbers, or from a list.
+    """
     settings.register_profile(
         "claudebench",
         deadline=None,
@@ -85,10 +89,6 @@ def _configure_hypothesis(*, is_soak: bool) -> None:
         suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("claudebench")
-    # Hypothesis also draws the literals of all imported local modules, and has no setting against that. The examples of
-    # a seed would change with each edit of the source, and with the tests that ran earlier in the process.
-    no_constants = providers._local_constants
-    providers._get_local_constants = lambda: no_constants
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -36,7 +36,7 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install --yes bubblewrap libfaketime lua-check postgresql redis-server redis-tools
+          sudo apt-get install --yes bubblewrap libfaketime lsof lua-check postgresql redis-server redis-tools
           sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0  # or the sandbox's tests are skipped
       - name: Install the programs with Homebrew
         if: runner.os == 'macOS'
@@ -46,7 +46,7 @@ jobs:
           TMPDIR: /tmp # the path of a socket has at most 104 bytes on macOS
         run: |
           ulimit -n 10240
-          scripts/test
+          .ci/run
 
   containers:
     name: Containers

@@ -13,7 +13,6 @@ from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import CHECK, read_until
 from tests.clients.test_resumed_by_hand import TAKEOVER, prompt_and_exit
 from tests.integration.repositories import git, scratch_repository, write_files
-from tests.support.sandbox import needs_sandbox
 from tests.support.terminal import open_terminal
 
 from claudebench.agents.setup.scripted_model import CACHED, INPUT, OUTPUT
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
     from claudebench.testing.client import RawClient
 
-pytestmark = [pytest.mark.clients, needs_sandbox]
+pytestmark = [pytest.mark.clients, pytest.mark.needs("bwrap")]
 OPTIONS = ("--sandbox", "--agents", "1", "--check", CHECK)
 MODELS = {"claude-code": "claude-haiku-4-5"}  # with its default model, a terminal shows a dialog about auto mode
 TOKENS = INPUT + CACHED + OUTPUT  # of a request

@@ -10,7 +10,6 @@ from tests.clients.oauth_server import NEW_REFRESH, OLD_ACCESS, OLD_REFRESH, ser
 from tests.clients.scripted_apis import ScriptedApi
 from tests.clients.test_presets import read_until
 from tests.integration.repositories import scratch_repository, write_files
-from tests.support.sandbox import needs_sandbox
 
 from claudebench.base.machine.workspace import find_workspace
 from claudebench.testing import eventually
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import Server
 
-pytestmark = [pytest.mark.clients, needs_sandbox]
+pytestmark = [pytest.mark.clients, pytest.mark.needs("bwrap")]
 TOKENS = {"access_token": OLD_ACCESS, "refresh_token": OLD_REFRESH}
 CLAUDE_TOKENS = {"accessToken": OLD_ACCESS, "refreshToken": OLD_REFRESH, "expiresAt": 1000}
 LOGINS = {

@@ -72,7 +72,7 @@ async def test_the_work_goes_on_years_later(version: str, tmp_path: Path) -> Non
         assert (await operator.call("audit.verify", after=after))["intact"]
 
 
-@pytest.mark.skipif(not faults.find_clock_library(), reason="libfaketime is not installed")
+@pytest.mark.needs("libfaketime")
 async def test_what_expires_is_kept_by_a_prompt_update(version: str, tmp_path: Path) -> None:
     """Minutes after the data was written, it has its running task, its lock, its usage and its saved files."""
     facts = json.loads((SAMPLES / f"{version}.json").read_text())

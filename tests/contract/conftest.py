@@ -8,7 +8,7 @@ from uuid import uuid4
 import pytest
 import pytest_asyncio
 from tests.contract.contract_client import ContractClient
-from tests.support.stores import engine_folder, python_path
+from tests.support.stores import ENGINE_MARKS, engine_folder, python_path
 
 from claudebench.testing import serve
 
@@ -16,6 +16,16 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from claudebench.testing import Server
+
+
+def _choose_engine(config: pytest.Config) -> str:
+    return config.option.store or "redis"
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests if they run on Redis. The first tier runs them on Valkey, and the second on Redis."""
+    for mark in ENGINE_MARKS[_choose_engine(item.config)]:
+        item.add_marker(mark)
 
 
 @pytest.fixture(autouse=True)
@@ -27,8 +37,8 @@ def row(request: pytest.FixtureRequest) -> str:
 
 @pytest_asyncio.fixture(loop_scope="session", scope="module")
 async def shared(tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config) -> AsyncIterator[Server]:
-    """A server on Redis, unless `--store` names another engine. The integration tests cover Valkey."""
-    env = python_path(engine_folder(pytestconfig.option.store or "redis"))
+    """A server on Redis, unless `--store` names another engine."""
+    env = python_path(engine_folder(_choose_engine(pytestconfig)))
     async with serve(tmp_path_factory.mktemp("contract") / "data", env=env) as running:
         yield running
 

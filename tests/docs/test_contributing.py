@@ -26,7 +26,8 @@ def follow_page(root: Path) -> str:
     shutil.copytree(ROOT / "src", root / "src")  # with its compiled files
     subprocess.run(["/bin/sh", "-e", "-c", files], cwd=root, check=True)
     app = root / "src" / "claudebench" / "server" / "app.py"
-    app.write_text(app.read_text().replace('        "tasks",\n', '        "tasks",\n        "greetings",\n'))
+    tasks = '        "core.domains.tasks",\n'
+    app.write_text(app.read_text().replace(tasks, tasks + tasks.replace("tasks", "greetings")))
     return str(call)
 
 

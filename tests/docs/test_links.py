@@ -1,4 +1,4 @@
-"""Tests of the links as GitHub shows them, and of the navigation. `scripts/test` also builds the site."""
+"""Tests of the links as GitHub shows them, and of the navigation. `scripts/test --all` also builds the site."""
 
 from __future__ import annotations
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -66,7 +65,7 @@ async def test_the_python_example_continues_after_a_restart(server: Server, clie
     assert printed == list(range(printed[0], printed[-1] + 1))
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not on PATH")
+@pytest.mark.needs("curl")
 async def test_the_curl_example_prints_events(server: Server, client: RawClient) -> None:
     """The curl example prints events."""
     async with lines_of(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 import sys
 from pathlib import Path
@@ -27,12 +26,11 @@ def free_port() -> int:
         return int(found.getsockname()[1])
 
 
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("name", RECEIVERS)
 async def test_a_receiver_of_the_page_works(tmp_path: Path, name: str) -> None:
     """A receiver accepts signed requests, also during a rotation of the secret, and answers others with 401."""
-    program = sys.executable if name.endswith(".py") else shutil.which("node")
-    if program is None:
-        pytest.skip("node is not on PATH")
+    program = sys.executable if name.endswith(".py") else "node"
     (text,) = re.findall(rf"^In \w+:\n\n```{RECEIVERS[name]}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
     (tmp_path / name).write_text(text)
     port = free_port()

@@ -10,7 +10,6 @@ from tests.integration.command_line import run_command
 from tests.integration.repositories import git, write_files
 from tests.integration.work.backlog import Backlog
 from tests.support.gitea import WRITER
-from tests.support.sandbox import needs_sandbox
 
 if TYPE_CHECKING:
     from tests.support.gitea import HostedRepository
@@ -62,7 +61,7 @@ async def test_the_user_resolves_a_conflict_in_a_takeover(backlog: Backlog, host
     assert "landed" not in git(backlog.shop, "for-each-ref")
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_a_sandboxed_agent_resolves_a_conflict(backlog: Backlog, hosted: HostedRepository) -> None:
     """The worker notices the moved target by itself, and pushes from outside the sandbox."""
     await backlog.add("if grep '<<<' list; then keep_both_sides list; else echo ours > list; fi")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 from contextlib import ExitStack
+from functools import cache
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.scripts.private_store import private_store
 from tests.scripts.script_ledger import Ledger
 from tests.support.consensus import Decisions
-from tests.support.stores import chosen_engines, use_engine
+from tests.support.stores import ENGINE_MARKS, chosen_engines, use_engine
 
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.connection import Connection
@@ -19,7 +20,7 @@ from claudebench.core.store.schema_version import NO_WORKSPACE
 from claudebench.server.app import SCRIPTS
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
 
 _numbers = itertools.count(1)
 WHOLE_READ_WITHIN_S = 60.0  # of a workspace with a million keys, beside other tests
@@ -28,26 +29,28 @@ WHOLE_READ_WITHIN_S = 60.0  # of a workspace with a million keys, beside other t
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each test of a store on all chosen engines, or on the first one if it has the mark `one_store`."""
     if "engine" in metafunc.fixturenames:
-        engines = chosen_engines(metafunc.config)
+        engines = [pytest.param(name, marks=ENGINE_MARKS[name]) for name in chosen_engines(metafunc.config)]
         metafunc.parametrize("engine", engines[:1] if metafunc.definition.get_closest_marker("one_store") else engines)
 
 
 @pytest.fixture(scope="session")
-def store_sockets(pytestconfig: pytest.Config) -> Iterator[dict[str, str]]:
-    """The socket of a store without persistence for each engine."""
+def socket_of_engine() -> Iterator[Callable[[str], str]]:
+    """A function that returns the socket of an engine's store. The store starts on first use, without persistence."""
     with ExitStack() as stores:
-        sockets: dict[str, str] = {}
-        for name in chosen_engines(pytestconfig):
+
+        @cache
+        def start(engine: str) -> str:
             with pytest.MonkeyPatch.context() as patch:
-                use_engine(patch, name)
-                sockets[name] = stores.enter_context(private_store())
-        yield sockets
+                use_engine(patch, engine)
+                return stores.enter_context(private_store())
+
+        yield start
 
 
 @pytest.fixture
-def store_socket(store_sockets: dict[str, str], engine: str) -> str:
+def store_socket(socket_of_engine: Callable[[str], str], engine: str) -> str:
     """The socket of the store of the test."""
-    return store_sockets[engine]
+    return socket_of_engine(engine)
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
@@ -77,7 +76,7 @@ async def test_ten_faults_under_load(
         print(f"ready again after median {median(durations_s):.2f} s, at most {max(durations_s):.2f} s (limit 2 s)")  # noqa: T201
 
 
-@pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not on PATH")
+@pytest.mark.needs("strace")
 async def test_a_store_killed_while_its_disk_is_slow(server: Server) -> None:
     """A store that is killed during a slow fsync loses no acknowledged write, because the kernel has it."""
     slow = ("-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=800000", "-o", "/dev/null")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.core.store.test_upgrade import is_outdated
-from tests.integration.core.tasks.test_tasks import REDIS, redis
+from tests.integration.core.tasks.test_tasks import redis
 from tests.scripts.server_load import ServerLoad
 from tests.support.stores import python_path
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")]
+pytestmark = [pytest.mark.soak, pytest.mark.needs("redis-server")]
 
 
 def git(*arguments: str) -> bytes:

@@ -11,6 +11,7 @@ import pytest
 from tests.integration.core.fleet.test_liveness import elapsed
 from tests.integration.record_checks import check_record, differences, is_caught_up, run_steps
 from tests.scripts.server_load import ServerLoad, store_of
+from tests.support.postgres import DATABASE_KINDS
 
 from claudebench.core.log.position import parse_position
 from claudebench.core.store.keys import KEYS, prefix
@@ -28,7 +29,7 @@ KILLS = 20
 AWAY_S = 30
 
 
-@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("kind", DATABASE_KINDS)
 async def test_killed_twenty_times(tmp_path: Path, request: pytest.FixtureRequest, kind: str) -> None:
     """After twenty kills under load, the SQL copy has the same rows as the ledger."""
     postgres: Postgres | None = request.getfixturevalue("postgresql") if kind == "postgresql" else None

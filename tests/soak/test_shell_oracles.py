@@ -92,10 +92,9 @@ def generate(source: random.Random, depth: int = 2) -> str:
     return re.sub("%[LNW]", fill, source.choice(FISH) if depth else "%N %W")
 
 
+@pytest.mark.needs("fish")
 def test_all_commands_are_found(tmp_path: Path) -> None:
     """Generated lines run no command that the reader did not see, and most lines are certain."""
-    if shutil.which("fish") is None:
-        pytest.skip("fish is not installed")
     shell = Shell("fish", tmp_path)
     source = random.Random(SEED)
     uncertain = 0

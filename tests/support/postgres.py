@@ -15,6 +15,7 @@ from tempfile import mkdtemp
 from typing import TYPE_CHECKING, Any
 
 import psutil
+import pytest
 
 from claudebench.testing.conditions import eventually
 
@@ -26,6 +27,10 @@ USERS = ("postgres", "nobody")
 DATABASE = "postgres"
 READY_WITHIN_S = 120.0
 OPTIONS = {"fsync": "off", "listen_addresses": "127.0.0.1", "max_connections": "20", "unix_socket_directories": ""}
+
+needs_postgresql = pytest.mark.needs("initdb")
+DATABASE_KINDS = ("sqlite", pytest.param("postgresql", marks=needs_postgresql))
+"""The parameters of a test that runs on each kind of SQL record."""
 
 
 class Postgres:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from claudebench.core.store.engine import EngineName
 
 ENGINES: tuple[EngineName, ...] = ("valkey", "redis")
+ENGINE_MARKS = {"valkey": (), "redis": (pytest.mark.needs("redis-server"),)}
 _PREFIX = "claudebench-stores-"
 _folder = TemporaryDirectory(prefix=_PREFIX)
 
@@ -87,6 +88,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     """Print the names and versions that the programs of the engines report."""
     found = []
     for name in chosen_engines(config):
+        if name == "redis" and not find_program("redis-server"):
+            continue
         with pytest.MonkeyPatch.context() as patch:
             use_engine(patch, name)
             found.append(str(find_engine()))

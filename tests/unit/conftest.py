@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.support.postgres import DATABASE_KINDS
 
 import claudebench.core.domains.instances.projection
 import claudebench.core.domains.tasks.tables  # noqa: F401 - their tables
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from tests.support.postgres import Postgres
 
 
-@pytest.fixture(params=["sqlite", "postgresql"])
+@pytest.fixture(params=DATABASE_KINDS)
 async def address(request: pytest.FixtureRequest, tmp_path: Path) -> DatabaseAddress:
     """An empty database of each kind."""
     if request.param == "sqlite":

@@ -11,11 +11,11 @@ from tests.support.tables import for_each_row
 @for_each_row(
     ("changed", "test"),
     [
-        ("tests/unit/base/test_retry.py", "unit/test_retry.py"),
-        ("src/claudebench/base/retry.py", "unit/test_retry.py"),
+        ("tests/unit/base/test_retry.py", "unit/base/test_retry.py"),
+        ("src/claudebench/base/retry.py", "unit/base/test_retry.py"),
         ("src/claudebench/agents/guard/engine.py", "unit/agents/guard/test_engine.py"),
         ("src/claudebench/core/domains/webhooks/new_feature.py", "unit/core/domains/webhooks/test_sender.py"),
-        ("src/claudebench/core/domains/tasks/scripts/claim.lua", "scripts/test_lua_claim.py"),
+        ("src/claudebench/core/domains/tasks/scripts/claim.lua", "scripts/core/test_lua_claim.py"),
         ("src/claudebench/core/ledger/new_part.lua", "model/test_ledger_machine.py"),
         ("src/claudebench/agents/guard/rulesets/builtin/git.toml", "unit/agents/guard/test_builtin_rules.py"),
         ("docs/how-to/coordination.md", "docs/test_page_coordination.py"),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 from typing import TYPE_CHECKING
 
 import pytest
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js"),
+    pytest.mark.needs("node"),
 ]
 CALL = """
 const { default: plugin } = await import(process.argv[2])

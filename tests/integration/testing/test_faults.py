@@ -115,7 +115,7 @@ async def _is_accepted(connection: Connection) -> bool:
         return False
 
 
-@pytest.mark.skipif(not faults.find_clock_library(), reason="libfaketime is not installed")
+@pytest.mark.needs("libfaketime")
 @pytest.mark.valkey
 async def test_a_clock_can_be_set(tmp_path: Path) -> None:
     """The store has the time of the clock during the block, and the correct time afterwards."""

@@ -11,7 +11,6 @@ import psutil
 import pytest
 from tests.integration.repositories import commit_files, git
 from tests.integration.work.backlog import HELD_CHECK
-from tests.support.sandbox import needs_sandbox
 
 from claudebench.base.identity import SANDBOX_ROLE
 from claudebench.base.machine.project import Project
@@ -301,7 +300,7 @@ async def test_a_revision_can_change_only_the_message(backlog: Backlog, heading:
     assert ("question" in await backlog.get("t-1")) == (not heading)
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_review_revises_a_task_that_requires_the_sandbox(
     backlog: Backlog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -77,7 +77,7 @@ async def test_worktrees_are_warned_of_the_merge(asking: RawClient, shop: Path) 
     assert ada.name in answer.text
 
 
-@pytest.mark.skipif(not faults.find_clock_library(), reason="libfaketime is not installed")
+@pytest.mark.needs("libfaketime")
 @pytest.mark.valkey
 async def test_whole_tree_commands_ask_while_others_are_active(tmp_path: Path, shop: Path) -> None:
     """They ask and name the other agent, unless it has done nothing for 11 minutes or has ended.

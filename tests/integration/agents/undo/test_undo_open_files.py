@@ -63,13 +63,13 @@ def test_a_database_waits_for_its_program(snapshots: LocalSnapshots, shop: Path,
     assert query(shop, "PRAGMA integrity_check") == [("ok",)]
 
 
-@pytest.mark.parametrize("has_proc", [True, False], ids=["proc", "lsof"])
+@pytest.mark.parametrize("has_proc", [True, pytest.param(False, marks=pytest.mark.needs("lsof"))], ids=["proc", "lsof"])
 def test_writers_block_and_readers_do_not(
     snapshots: LocalSnapshots, shop: Path, monkeypatch: pytest.MonkeyPatch, *, has_proc: bool
 ) -> None:
     """An open log stays with its folder, while a file that is only read or privately mapped is removed."""
-    if not (open_files.HAS_PROC if has_proc else shutil.which("lsof")):
-        pytest.skip("this system lacks the source of open files")
+    if has_proc and not open_files.HAS_PROC:
+        pytest.skip("this system has no /proc")
     monkeypatch.setattr(open_files, "HAS_PROC", has_proc)
     with snapshots.calling(shop):
         (shop / "logs").mkdir()

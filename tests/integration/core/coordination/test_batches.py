@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -35,7 +34,7 @@ async def end_claims(url: str) -> None:
     await store.close()
 
 
-@pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not on PATH")
+@pytest.mark.needs("redis-server")
 async def test_each_item_runs_once_when_a_server_is_killed(tmp_path: Path) -> None:
     """Two servers share a batch. One is killed, the caller leaves, and the other one still completes all items once."""
     items = [{"text": f"do {n}"} for n in range(ITEMS)]

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.integration.core.tasks.test_tasks import REDIS, redis
+from tests.integration.core.tasks.test_tasks import redis
 from tests.integration.stream_clients import WebSocketClient, open_sse, open_subscribed, open_websocket
 
 from claudebench.core.store.address import StoreAddress
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from claudebench.testing import RawClient, Server
 
-pytestmark = pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
+pytestmark = pytest.mark.needs("redis-server")
 EV = "cb:{default}:ev"
 EVMETA = "cb:{default}:evmeta"
 DISCONNECTS = 50

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.integration.command_line import run_command
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
+from tests.support.postgres import DATABASE_KINDS
 
 from claudebench.errors import Unauthorized
 from claudebench.testing import RawClient, Server, eventually, serve
@@ -179,7 +180,7 @@ async def differences(operator: RawClient) -> list[dict[str, Any]]:
     return found
 
 
-@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("kind", DATABASE_KINDS)
 @pytest.mark.valkey
 async def test_a_backup_includes_the_audit_log(request: pytest.FixtureRequest, tmp_path: Path, kind: str) -> None:
     """A backup taken under load restores an intact audit log that can be continued."""

@@ -11,6 +11,7 @@ from tests.integration.core.record.test_audit import cli
 from tests.integration.core.tasks.test_retention import backdate, finished, is_gone
 from tests.integration.record_checks import differences, rows
 from tests.scripts.server_load import store_of
+from tests.support.postgres import DATABASE_KINDS
 
 from claudebench.testing import eventually, serve
 
@@ -35,7 +36,7 @@ async def is_log_trimmed(server: Server, workspace: str) -> bool:
         return bool(await connection.command("XLEN", f"cb:{{{workspace}}}:ev") == short_record.EVENTS_IN_LOG)
 
 
-@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("kind", DATABASE_KINDS)
 async def test_old_rows_are_deleted(tmp_path: Path, request: pytest.FixtureRequest, kind: str) -> None:
     """Old rows leave every table, what the store has stays, and the record and the audit still verify."""
     postgres: Postgres | None = request.getfixturevalue("postgresql") if kind == "postgresql" else None

@@ -386,7 +386,7 @@ async def test_a_newer_engine_is_accepted(data_path: Path) -> None:
     assert json.loads((data_path / "engine.json").read_text())["version"] == list(find_engine().version)
 
 
-@pytest.mark.skipif(not REDIS.path.exists(), reason="no redis-server here")
+@pytest.mark.needs("redis-server")
 async def test_redis_7_0_is_supported(data_path: Path) -> None:
     """Redis 7.0 works as the store, and Valkey does not open its data."""
     async with running(data_path, engine=REDIS) as store:

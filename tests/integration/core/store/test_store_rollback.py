@@ -126,7 +126,7 @@ async def restart_without_database(
     return other
 
 
-@pytest.mark.skipif(not REDIS, reason="needs redis-server")
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize(
     "restart",
     [

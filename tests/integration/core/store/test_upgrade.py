@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.integration.command_line import run_command
-from tests.integration.core.tasks.test_tasks import REDIS, redis
+from tests.integration.core.tasks.test_tasks import redis
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
 from tests.support.archives import unpack_files
 from tests.support.stores import python_path
@@ -34,7 +34,7 @@ NEWER = (
     ("core/store/keys.py", rf'"meta",\s+"meta{SCHEMA_VERSION}"', f'"meta", "meta{SCHEMA_VERSION + 1}"'),
     ("core/store/keys.py", rf'"fence",\s+"meta{SCHEMA_VERSION - 1}"', f'"fence", "meta{SCHEMA_VERSION}"'),
 )
-on_redis = pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
+on_redis = pytest.mark.needs("redis-server")
 
 
 def install_newer_version(folder: Path) -> dict[str, str]:

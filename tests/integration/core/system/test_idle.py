@@ -105,10 +105,10 @@ async def test_a_schedule_runs_while_the_server_is_idle(idle: IdleServer) -> Non
         await client.call("schedule.delete", name="s")
 
 
+@pytest.mark.needs("libfaketime")
 async def test_a_jump_of_the_clock_wakes_an_idle_server(idle: IdleServer) -> None:
     """After the machine slept, a delayed task becomes ready at once, and the open session stays alive."""
-    if not idle.clock:
-        pytest.skip("libfaketime is not installed")
+    assert idle.clock
     await eventually(idle.is_quiet)
 
     async with idle.clock.step(86_400):

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import signal
 from collections import Counter
 from datetime import datetime
@@ -54,7 +53,7 @@ async def runs(client: RawClient) -> Counter[tuple[str, str]]:
     return Counter((task["metadata"]["schedule"], task["metadata"]["scheduledFor"]) for task in tasks)
 
 
-@pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not on PATH")
+@pytest.mark.needs("redis-server")
 async def test_each_occurrence_runs_once_when_a_server_stops_responding(tmp_path: Path) -> None:
     """A second server finishes the work of one that was suspended in its midst, and the first one repeats nothing."""
     async with redis(tmp_path) as url, serve(tmp_path / "first", "--redis-url", url) as first:

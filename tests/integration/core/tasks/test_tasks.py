@@ -253,7 +253,7 @@ async def redis(folder: Path) -> AsyncIterator[str]:
         await process.wait()
 
 
-@pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
+@pytest.mark.needs("redis-server")
 async def test_external_redis_keeps_running(tmp_path: Path) -> None:
     """With --redis-url the server uses an existing Redis and leaves it running."""
     async with redis(tmp_path) as url:
@@ -272,7 +272,7 @@ async def test_external_redis_keeps_running(tmp_path: Path) -> None:
     assert found.tasks[1].status == "completed"
 
 
-@pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
+@pytest.mark.needs("redis-server")
 async def test_two_servers_share_a_store(tmp_path: Path) -> None:
     """Two servers on one Redis hand out each task once, and one takes over when the other is killed."""
     async with (
@@ -310,7 +310,7 @@ async def claim_more(client: RawClient, taken: list[str]) -> None:
     taken.extend(task["id"] for task in claimed["tasks"])
 
 
-@pytest.mark.skipif(REDIS is None, reason="redis-server is not on PATH")
+@pytest.mark.needs("redis-server")
 async def test_the_last_server_decides_on_priority_aging(tmp_path: Path) -> None:
     """A restarted server applies its `--priority-aging` to the tasks that wait."""
     async with serve(tmp_path / "data") as server, server.client() as client:

@@ -45,6 +45,7 @@ async def test_a_commit_by_hand_is_screened(team: Team) -> None:
     assert one.git("branch", "--contains", leak)
 
 
+@pytest.mark.needs("git-lfs")
 async def test_lfs_objects_travel_with_their_commits(team: Team) -> None:
     """Another clone gets a landed change's object, and can replay the change."""
     _, one, two = team
@@ -59,6 +60,7 @@ async def test_lfs_objects_travel_with_their_commits(team: Team) -> None:
     assert one.git("status", "--porcelain") == two.git("status", "--porcelain") == ""
 
 
+@pytest.mark.needs("git-lfs")
 async def test_a_failed_upload_publishes_nothing(team: Team) -> None:
     """A pointer without an object goes back to its agent."""
     remote, one, _ = team

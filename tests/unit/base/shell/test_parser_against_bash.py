@@ -312,7 +312,7 @@ INSERTS = [
 def broken(draw: st.DrawFn) -> str:
     """A line with one character inserted or removed, valid or not."""
     line = draw(lines())
-    at = draw(st.integers(0, len(line)))
+    at = len(line) * draw(st.integers(0, 99)) // 99  # a larger bound would draw the source's numbers: see conftest.py
     cut = draw(st.sampled_from([0, 0, 1, 2]))
     return line[:at] + draw(st.sampled_from(INSERTS)) + line[at + cut :]
 

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 from tests.integration.repositories import commit_files, git, scratch_repository, write_files
-from tests.support.sandbox import needs_sandbox
 
 from claudebench.base.machine.files import erase
 from claudebench.base.machine.project import Project, remember_sandbox
@@ -41,7 +40,7 @@ if TYPE_CHECKING:
     from claudebench.testing import Server
     from claudebench.work.worktrees.worktrees import Worktree
 
-pytestmark = needs_sandbox
+pytestmark = pytest.mark.needs("bwrap")
 
 TASK = {"id": "t-1", "createdAt": "2026-03-01T09:00:00Z"}
 CONNECT = f"""{sys.executable} -Sc 'import _socket as s, sys; s.socket(1).connect(sys.argv[1].replace("@", chr(0)))'"""

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 from unittest.mock import Mock
 
-from tests.support.sandbox import needs_sandbox
+import pytest
 
 from claudebench.work.runner.target_repair import choose_repair_task
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from claudebench.client.async_client import AsyncClient
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_parts_require_a_sandboxed_worker(backlog: Backlog) -> None:
     """The program splits its task with its task token. The parts require a role, which this worker has."""
     parts = """--parts '{"text": "Two"}' --parts '{"text": "Three"}'"""

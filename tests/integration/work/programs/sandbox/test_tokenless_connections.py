@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 import pytest
 from tests.integration.core.members.test_ended_access import accepted, sign_in
 from tests.scripts.private_store import private_store
-from tests.support.sandbox import needs_sandbox
 from tests.support.stream_server import stream_server
 
 from claudebench.base.machine.sandboxes import register_sandbox
@@ -28,7 +27,7 @@ from claudebench.work.programs.sandbox.server_check import mount_everything, req
 if TYPE_CHECKING:
     from claudebench.testing import Server
 
-pytestmark = needs_sandbox
+pytestmark = pytest.mark.needs("bwrap")
 
 HOSTILE_CLIENT = Path(__file__).with_name("hostile_client.py")
 LANDLOCK_WITH_PORTS = 4

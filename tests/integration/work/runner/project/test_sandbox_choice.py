@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.integration.repositories import commit_files, git
-from tests.support.sandbox import needs_sandbox
 
 from claudebench.base.machine.project import (
     Project,
@@ -38,7 +37,7 @@ def set_line(line: str) -> None:
     file.write_text(f"{file.read_text()}{line}\n")
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 @pytest.mark.parametrize(("answer", "is_on"), [("", True), ("n", False)])
 async def test_the_offer_is_made_once(user: ScriptedUser, backlog: Backlog, answer: str, *, is_on: bool) -> None:
     """It needs a terminal, and its answer is saved before any commands are."""
@@ -98,7 +97,7 @@ async def test_a_repository_cannot_set_the_sandbox(user: ScriptedUser) -> None:
     assert "claudebench.toml is ignored: a repository cannot set the sandbox" in user.screen
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_the_proposed_lines_make_a_guess_pass(
     user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -121,7 +120,7 @@ async def test_the_proposed_lines_make_a_guess_pass(
     assert user.saved_check == "make test"
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog: Backlog) -> None:
     """The user learns how to compare, and no repair task is created."""
     (backlog.home / "prices").touch()
@@ -136,7 +135,7 @@ async def test_nothing_runs_outside_without_consent(user: ScriptedUser, backlog:
     assert not (await backlog.client.call("task.list"))["tasks"]
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 @pytest.mark.parametrize(("script", "has_clue"), [("false", False), ("cat ~/prices", True)])
 async def test_only_a_clue_blames_the_sandbox_for_a_guess(
     user: ScriptedUser, backlog: Backlog, monkeypatch: pytest.MonkeyPatch, script: str, *, has_clue: bool
@@ -154,7 +153,7 @@ async def test_only_a_clue_blames_the_sandbox_for_a_guess(
     assert user.screen.count("To compare, run it once") == (2 if has_clue else 1)
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_an_earlier_pass_allows_the_comparison(user: ScriptedUser, backlog: Backlog) -> None:
     """That holds only for the files that have passed without the sandbox."""
     (backlog.home / "prices").touch()
@@ -169,7 +168,7 @@ async def test_an_earlier_pass_allows_the_comparison(user: ScriptedUser, backlog
     assert not (backlog.home / ".ran").exists()
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_a_broken_target_is_not_blamed_on_the_sandbox(user: ScriptedUser, backlog: Backlog) -> None:
     """The check has passed inside before, and its output names nothing that is withheld."""
     remember_sandbox(backlog.shop, is_on=True)
@@ -201,7 +200,7 @@ async def test_a_plain_worker_warns_that_it_has_no_sandbox(backlog: Backlog) -> 
     assert stdout.startswith(b"sandbox off")
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_a_broken_hook_names_what_is_hidden(
     user: ScriptedUser, backlog: Backlog, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -222,7 +221,7 @@ async def test_a_broken_hook_names_what_is_hidden(
     assert backlog.landed == ["t-1"]
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_a_rebase_leaves_the_files_alone(user: ScriptedUser, backlog: Backlog) -> None:
     """It cannot finish in the sandbox, so it must not begin."""
     commit_files(backlog.shop, {"earlier": "work"})
@@ -232,7 +231,7 @@ async def test_a_rebase_leaves_the_files_alone(user: ScriptedUser, backlog: Back
     assert {"earlier", "new"} <= set(backlog.files)
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 async def test_a_conflict_is_resolved_inside(user: ScriptedUser, backlog: Backlog) -> None:
     """The agent cannot merge there, so editing the marked file is enough."""
     remember_sandbox(backlog.shop, is_on=True)

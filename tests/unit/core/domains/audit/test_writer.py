@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from sqlalchemy import delete, insert, update
 from tests.scripts.private_store import private_store
+from tests.support.postgres import DATABASE_KINDS
 from tests.unit.core.domains.audit.audit_chains import KEYS, TAMPERINGS, WORKSPACE, create_keys, event
 
 from claudebench.core.domains.audit.hash_chain import EMPTY_HEAD, AuditHead, AuditKeyRange
@@ -37,7 +38,7 @@ def socket() -> Iterator[str]:
         yield path
 
 
-@pytest.fixture(params=["sqlite", "postgresql"])
+@pytest.fixture(params=DATABASE_KINDS)
 async def database(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Database]:
     if request.param == "sqlite":
         address = DatabaseAddress(file=tmp_path / "record.db")

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.support.sandbox import needs_sandbox
 from tests.support.tables import for_each_row
 
 import claudebench
@@ -121,7 +120,7 @@ def test_a_version_manager_can_add_a_version(home: ToolHome) -> None:
     assert home.visible(".pyenv/versions/3.12.1", ".pyenv/versions/3.13.0") == [".pyenv/versions/3.12.1"]
 
 
-@needs_sandbox
+@pytest.mark.needs("bwrap")
 def test_the_alias_of_a_version_stays_a_link(home: ToolHome, tmp_path: Path) -> None:
     """A manager can replace the link to a version, as uv does for each download. The next start restores it."""
     home.write(".pyenv/versions/3.13.1/os.py", "code")
