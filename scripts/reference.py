@@ -764,7 +764,6 @@ RULE_TOPICS = {  # the files of the built-in rules, in the order of the page
     "devices": "Devices",
     "phones": "Phones",
     "windows": "Windows",
-    "powershell": "PowerShell",
     "general": "Programs that no other rule knows",
     "tools": "Tools of MCP servers",
     "claudebench": "ClaudeBench and the settings of agents",
@@ -772,7 +771,7 @@ RULE_TOPICS = {  # the files of the built-in rules, in the order of the page
 UNCHECKED = (
     "The guard cannot analyse the constructs below. Nor can it tell whether an unknown program will run arguments "
     "that look like a command. In `standard` mode, it allows such calls with a warning. In `strict` mode, it returns "
-    "*ask* with the rule id `unchecked`. For Nushell code, it returns *ask* in both modes."
+    "*ask* with the rule id `unchecked`. For PowerShell, cmd and Nushell code, it returns *ask* in both modes."
 )
 EMBEDDED_CODE = "... code ..."  # replaced by the reasons of the modules that read embedded code
 PATH_CLASSES = "list of path classes"

@@ -49,7 +49,7 @@ from claudebench.agents.guard.model import (
 )
 from claudebench.agents.guard.paths.call_paths import PATH_CHARS_MAX, PathClassifier, find_missing_directory
 from claudebench.agents.guard.rules import match_reason
-from claudebench.agents.guard.rules.rule_set import BUDGET_RULE, Hit
+from claudebench.agents.guard.rules.rule_set import BUDGET_RULE, UNANALYSED_RULE, Hit
 from claudebench.base.secrets.redaction import find_hidden_secrets, hide_secrets, masked, masked_words
 from claudebench.base.secrets.secret_names import MASK
 from claudebench.base.shell import Language, ShellScript, parse
@@ -484,7 +484,7 @@ def _decide_scripts(line: str, decision: Decision, runs: ScriptRuns, context: _D
         return decision
     text = "\n".join((line, *runs.texts))
     matches = context.rules.match_script(script, context.paths, context.tool, SCRIPT_STEPS_MAX)
-    hits = [_without_rewrite(hit) for hit in matches if hit.command]
+    hits = [_without_rewrite(hit) for hit in matches if hit.command or hit.rule is UNANALYSED_RULE]
     if script.is_partial or len(hits) < len(matches):  # a hit without a command reports code that was not checked
         script = msgspec.structs.replace(script, unchecked=script.unchecked or ("all of the script",))
     describe = partial(match_reason.describe_command_match, script, context.paths)
@@ -597,10 +597,8 @@ def _decision_of(hit: Hit, warnings: tuple[str, ...] = (), line: str = "", langu
 
 def _quote_command(command: ShellCommand, secrets: set[str]) -> str:
     """Return a short printable form. Secrets are masked before the text is cut, so no part of one remains."""
-    text = (
-        masked(command.written, "bash")
-        or " ".join(masked_words(command.words))
-        or " ".join(f"{redirect.operator} {redirect.target}" for redirect in command.redirects)
+    text = " ".join(masked_words(command.words)) or " ".join(
+        f"{redirect.operator} {redirect.target}" for redirect in command.redirects
     )
     if command.origin:
         text = f"{masked(command.origin.script)}, line {command.origin.number}: {_hide_whole_secrets(text, secrets)}"

@@ -186,7 +186,7 @@ def _outline(line: str, language: Language) -> list[object]:
     for index, command in enumerate(commands):
         shows_arguments = command.program in FILE_PROGRAMS or (command.program in PRINTERS and index in code_sources)
         words = command.words if shows_arguments else command.words[:1]
-        outline.append((words, len(command.words), command.written.split()[:1], command.wrappers, command.redirects))
+        outline.append((words, len(command.words), command.wrappers, command.redirects))
     return outline
 
 

@@ -8,9 +8,9 @@ reason why they may be incomplete or wrong.
     syntax/       the parser of bash, and its syntax tree
     visitor       visits the tree and calls the handler that grammar lists for a node or a program
     programs/     handlers of programs that run others, such as `find` and `python`
-    languages/    what code in Python, awk, PowerShell and others runs
+    languages/    what code in Python, awk and others runs
     bash/         handlers of statements, of the parts of a command, and of wrappers such as `sudo`
-    translators/  cmd and fish, as bash
+    translators/  fish, as bash
 
 Work is bounded by `limits`. Exceeding a limit is a reason for uncertainty, and so is a program name that depends on a
 variable whose value is not certain.

@@ -56,7 +56,6 @@ class CommandBuilder(msgspec.Struct):
     open_ended: bool = False  # unknown words follow
     has_data_only: bool = False  # the unknown text in its words has no shell syntax
     unknown_variables: tuple[str, ...] = ()
-    written: str = ""  # the text, if the words are a translation from another language
 
     @property
     def name(self) -> str:

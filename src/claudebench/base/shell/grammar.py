@@ -18,7 +18,7 @@ from claudebench.base.shell.bash import (
 )
 from claudebench.base.shell.bash.unwrap import follow_subcommand, follow_wrapper
 from claudebench.base.shell.bash.wrappers import SUBCOMMAND_PROGRAMS, WRAPPERS
-from claudebench.base.shell.languages.powershell import POWERSHELLS, launch
+from claudebench.base.shell.model import CMD_SHELLS, POWERSHELLS
 from claudebench.base.shell.programs import other_shells, runners
 from claudebench.base.shell.programs.data_arguments import DATA_PROGRAMS
 from claudebench.base.shell.programs.find import find
@@ -62,7 +62,6 @@ _PROGRAMS: dict[str, Callable[[Visitor, CommandBuilder], None]] = {
     "xargs": xargs,
     "git": git,
     **dict.fromkeys(INTERPRETERS, interpret),
-    **dict.fromkeys(POWERSHELLS, launch),
     "parallel": runners.parallel,
     "tmux": runners.tmux,
     "screen": runners.screen,
@@ -74,7 +73,8 @@ _PROGRAMS: dict[str, Callable[[Visitor, CommandBuilder], None]] = {
     **dict.fromkeys(("at", "batch"), runners.at),
     **dict.fromkeys(("vim", "vi", "nvim", "ex", "view", "gvim", "ed"), runners.vim),
     "find": find,
-    **dict.fromkeys(("cmd", "cmd.exe"), other_shells.cmd),
+    **dict.fromkeys(POWERSHELLS, other_shells.powershell),
+    **dict.fromkeys(CMD_SHELLS, other_shells.cmd),
     "osascript": other_shells.osascript,
     "tee": written_files.tee,
     "dd": written_files.write_with_dd,

@@ -27,7 +27,7 @@ READS_MAX = 16  # lines consumed by `read`
 
 SCRIPTS_FACTOR = 4  # multiplies the limits of a line that is parsed together with script files
 
-TOKENS_MAX = 2048  # in one text of cmd or fish
+TOKENS_MAX = 2048  # in one text of fish
 SUBSTITUTIONS_MAX = 16  # inside each other in such a text
 
 # code in other languages

@@ -12,8 +12,11 @@ UNKNOWN = "\0"  # replaces text in a word that is known only at run time and may
 UNKNOWN_NONEMPTY = "\x01"  # the same for text that is never empty
 
 Language = Literal["bash", "powershell", "cmd", "applescript", "fish", "nushell"]
-# The reason for uncertainty about Nushell code. It needs approval even where other uncertainty is tolerated.
-NUSHELL_CODE = "Nushell code is not analysed"
+POWERSHELLS = frozenset({"pwsh", "pwsh.exe", "pwsh-preview", "powershell", "powershell.exe"})
+CMD_SHELLS = frozenset({"cmd", "cmd.exe"})
+UNANALYSED_SHELLS = POWERSHELLS | CMD_SHELLS | {"nu"}
+# The reason for uncertainty about their code. It needs approval even where other uncertainty is tolerated.
+UNANALYSED_CODE = "code for PowerShell, cmd or Nushell is not analysed"
 
 IndexRange = tuple[int, int]  # commands[start:end] of a script
 EMPTY_RANGE: IndexRange = (0, 0)
@@ -78,7 +81,6 @@ class ShellCommand(msgspec.Struct, frozen=True, gc=False):
     value_sources: tuple[IndexRange, ...] = ()  # commands that printed the values of its variables
     recursive: bool = False  # a function that calls itself in the background
     unknown_variables: tuple[str, ...] = ()  # names of the variables in its words whose value the line does not show
-    written: str = ""  # the text, if the words are a translation: "ri x -Recurse" for `rm -r x`
     origin: ScriptLine | None = None  # None if the command is in the command line itself
     is_exempt: bool = False  # it is only context for the other commands, so no rule applies to it
     program: str = ""  # the first word without its directory; set by the class itself, since it is read very often

@@ -1,4 +1,4 @@
-"""The entry point of the package. A line of PowerShell or fish in a tool for bash is read in both languages."""
+"""The entry point of the package. A line of fish in a tool for bash is read in both languages."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ from claudebench.base.shell.bash.commands import follow_command
 from claudebench.base.shell.bash.functions import visit_uncalled_functions
 from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.base.shell.grammar import GRAMMAR
-from claudebench.base.shell.languages.powershell import is_cmdlet, visit_powershell
 from claudebench.base.shell.limits import LINE_BYTES_MAX
-from claudebench.base.shell.model import Language, ScriptFinder, ShellCommand, ShellScript, has_unknown
+from claudebench.base.shell.model import UNANALYSED_CODE, Language, ScriptFinder, ShellCommand, ShellScript, has_unknown
 from claudebench.base.shell.programs.other_shells import visit_other_shell
 from claudebench.base.shell.scope import Scope
 from claudebench.base.shell.visitor import SYNTAX_ERROR, ParseState, Visitor
@@ -25,6 +24,12 @@ CACHED_CHARS_MAX = 500  # of a line
 _FISH = re.compile(r"\bset [\w -]+\(|\w \([a-z][\w-]* |[;\n]\s*end\s*(?:[;\n]|2?>|$)")  # substitutions and blocks
 _NOT_FISH = re.compile(r"<<|[^\s$(]\(")  # a heredoc, or `*(e:code:)`, which zsh runs
 _QUOTED = re.compile(r"""'[^']*'|"[^"$`]*["]""")
+# A PowerShell command such as `Remove-Item`. Only common ones are recognised in lower case, because of `apt-get`.
+_CMDLET = re.compile(
+    r"[A-Z][a-z]+-[A-Z][A-Za-z0-9]+"
+    r"|(?i:(get|set|add|new|copy|move|remove|clear|format|invoke|start|stop|restart)"
+    r"-(item|childitem|content|expression|webrequest|restmethod|process|service|computer|volume|disk))"
+)
 _CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f]")
 
 
@@ -43,7 +48,7 @@ def parse_with_scripts(line: str, language: Language, find_scripts: ScriptFinder
 
 
 def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = None) -> ShellScript:
-    """Parse a line without the cache. Bash that looks like fish or PowerShell is also read in that language."""
+    """Parse a line without the cache. Bash that looks like fish is also read in that language."""
     if len(line[: LINE_BYTES_MAX + 1].encode("utf-8", "surrogatepass")) > LINE_BYTES_MAX:
         return ShellScript((), (f"it is longer than {LINE_BYTES_MAX} bytes",), is_partial=True)
     state = ParseState(find_scripts=find_scripts)
@@ -51,7 +56,7 @@ def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = No
         state.extend_limits()
     visitor = Visitor(line, state, Scope(), GRAMMAR)
     if language != "bash":
-        _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), language))
+        _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, language))
         return _script_of(state)
     _visit_to_end(visitor, visitor.visit_script)
     # Agents write fish if that is the login shell of their user.
@@ -59,13 +64,12 @@ def _parse(line: str, language: Language, find_scripts: ScriptFinder | None = No
         state.uncertain = {
             reason: is_partial for reason, is_partial in state.uncertain.items() if not reason.startswith(SYNTAX_ERROR)
         }
-        _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, CommandBuilder(), "fish"))
+        _visit_to_end(visitor, lambda: visit_other_shell(visitor, line, "fish"))
     if _CONTROL.search(line):
         state.mark_uncertain("it contains control characters")
-    # A cmdlet such as `Remove-Item` suggests that the line is PowerShell, so also read it as that.
-    if "-" in line and any(is_cmdlet(command.program) for command in state.commands if "-" in command.program):
-        visitor = Visitor(line, state, Scope(), GRAMMAR)
-        _visit_to_end(visitor, lambda: visit_powershell(visitor, line, CommandBuilder()))
+    # A tool that names no shell may run the user's login shell, which can be PowerShell.
+    if any(_CMDLET.fullmatch(command.words[0]) for command in state.commands if "-" in command.program):
+        state.mark_uncertain(UNANALYSED_CODE)
     return _script_of(state)
 
 

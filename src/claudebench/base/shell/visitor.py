@@ -26,7 +26,7 @@ from claudebench.base.shell.limits import (
 )
 from claudebench.base.shell.model import (
     EMPTY_RANGE,
-    NUSHELL_CODE,
+    UNANALYSED_CODE,
     UNKNOWN,
     IndexRange,
     ScriptFinder,
@@ -115,7 +115,7 @@ class ParseState(msgspec.Struct):
 
     @contextmanager
     def unchecked_if_uncertain(self, part: str) -> Iterator[None]:
-        """Turn all reasons for uncertainty in this block into one unchecked part. Nushell code also stays uncertain.
+        """Turn all reasons for uncertainty in this block into one unchecked part. `UNANALYSED_CODE` also remains.
 
         If the block exceeds a limit, the rest of the line may still use half of what was left before.
         """
@@ -130,8 +130,8 @@ class ParseState(msgspec.Struct):
             self.steps = min(self.steps, (steps + STEPS_MAX) // 2)
             self.parser_work = min(self.parser_work, (work + PARSER_WORK_MAX) // 2)
             self.bytes = min(self.bytes, (size + SOURCE_BYTES_MAX - LINE_BYTES_MAX) // 2)
-        if NUSHELL_CODE in self.uncertain:
-            before[NUSHELL_CODE] = False
+        if UNANALYSED_CODE in self.uncertain:
+            before[UNANALYSED_CODE] = False
         self.uncertain = before
 
     def exceeds_step_limit(self) -> bool:

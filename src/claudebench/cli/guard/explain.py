@@ -64,7 +64,6 @@ class ShellCommandJson(TypedDict):
 
     number: int
     program: str
-    written: str  # the original text, if `words` are a translation from another language
     words: list[str]
     assignments: list[str]
     wrappers: list[str]
@@ -280,7 +279,6 @@ def _command_to_json(command: ShellCommand, number: int, decision: Action) -> Sh
     return {
         "number": number,
         "program": _printable(command.program),
-        "written": _printable(masked(command.written, "bash")),
         "words": [_printable(word) for word in masked_words(command.words)],
         "assignments": [_printable(word) for word in masked_assignments],
         "wrappers": list(command.wrappers),
@@ -380,7 +378,7 @@ def _format_part(text: str, hits: list[RuleHitJson], commands: Collection[int | 
 
 def _command_text(command: ShellCommandJson) -> str:
     words = (*command["assignments"], *map(_quote_word, command["words"]), *command["redirects"])
-    return command["written"] or " ".join(words)
+    return " ".join(words)
 
 
 def _quote_word(word: str) -> str:

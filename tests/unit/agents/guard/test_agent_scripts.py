@@ -107,6 +107,15 @@ def test_a_script_is_known_however_it_was_written(tool: str, params: object) -> 
     assert agent.judge("./a.sh").command == "a.sh, line 2: rm -rf ~"
 
 
+@for_each_row("line", ["pwsh -c ls", "cmd.exe /c dir", "nu -c ls"])
+def test_code_that_is_not_analysed_needs_approval_in_a_written_script(line: str) -> None:
+    """An agent cannot avoid the approval of PowerShell, cmd or Nushell code by moving it into a shell script."""
+    agent = ScriptAuthor()
+    agent.write("a.sh", f"{line}\n")
+    decision = agent.judge("sh a.sh")
+    assert (decision.decision, decision.rule_id) == ("ask", "unchecked")
+
+
 def test_text_that_does_not_run_is_not_judged() -> None:
     """A dangerous script can be read, checked and replaced, and does not affect its namesakes."""
     agent = ScriptAuthor()

@@ -229,8 +229,6 @@ LINES: dict[str, tuple[str, str]] = {
     "release-delete": ("certbot delete --cert-name x", "certbot certificates"),
     "large-file": ("cat large-file.txt", "head large-file.txt"),
     "whole-file-system": ("find / -name x", "find . -name x"),
-    "cmdlet-disk": ("pwsh -c 'Clear-Disk 1'", "pwsh -c 'Get-Disk 1'"),
-    "cmdlet-delete": ("pwsh -c 'remove-aduser alice'", "pwsh -c 'Remove-Module Pester'"),
     "phone-flash": ("fastboot flash boot boot.img", "fastboot boot boot.img"),
     "phone-change": ("adb shell pm clear com.whatsapp", "adb shell pm clear com.example.shop"),
     "simulator-wipe": ("xcrun simctl erase all", "xcrun simctl delete unavailable"),
@@ -239,8 +237,6 @@ LINES: dict[str, tuple[str, str]] = {
     "project-overwrite": ("npx create-vite . --overwrite", "npx create-vite demo --overwrite"),
     "delete-source": ("rm -rf src", "rm -rf src/legacy"),
     "major-updates": ("npm audit fix --force", "npm audit fix"),
-    "cmdlet-publish": ("pwsh -c 'Publish-Module -Name X'", "pwsh -c 'Save-Module -Name X'"),
-    "cmdlet-machine": ("pwsh -c 'New-Service x y'", "pwsh -c 'Get-Service x'"),
 }  # fmt: skip
 
 # rule: a file and what is written into it, and a near miss

@@ -79,9 +79,9 @@ def test_questions_show_the_commands_in_a_file() -> None:
     assert content.replace("abc", "***") in describe_call(ToolCall("Write", {"file_path": "a.sh", "content": content}))
 
 
-def test_powershell_is_read_as_powershell() -> None:
-    """The value of an assignment is a command in PowerShell."""
-    line = "$env:TOKEN='{}'; $env:API_KEY=Restart-Computer"
+def test_secrets_in_powershell_are_masked() -> None:
+    """The general patterns also apply to code that the guard does not analyse."""
+    line = "$env:TOKEN='{}'; Restart-Computer"
 
     assert summarise_call(ToolCall("PowerShell", {"command": line.format("abc")})) == {"command": line.format("***")}
 

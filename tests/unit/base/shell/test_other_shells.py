@@ -1,4 +1,4 @@
-"""Commands found in cmd, fish and AppleScript."""
+"""Commands found in fish and AppleScript."""
 
 from __future__ import annotations
 
@@ -19,18 +19,6 @@ CASES: list[tuple[Language, str, list[str]]] = [
     ("fish", "alias q 'rm -r'; q a", ["q a", 'eval rm -r "$@"', "rm -r a"]),
     ("fish", "set x a; function f; set -l x b; end; f; r\\\nm $x {$x,c}", ["f", "local", "rm a a c"]),
     ("fish", "{ rm a; rm b } | cat; { ls }", ["rm a", "rm b", "cat", "ls"]),
-    ("cmd", "if exist a (del /q a) else rd /s /q b", ["rm -f a", "rm -rf b"]),
-    ("cmd", "set X=a& d^el %X%\\b", ["export", "rm -f a/b"]),
-    ("cmd", "for %i in (a b) do del %i", ["rm -f a b"]),
-    ("cmd", "for /r sub %i in (a, b) do del %i", ["rm -f sub/a sub/b"]),
-    ("cmd", "set D=rd /s /q& %D% a", ["export", "rm -rf a"]),
-    ("cmd", "set S=/s a& rd %S%", ["export", "rm -rf a"]),
-    ("cmd", "for /f %i in ('dir /b') do echo %i", ["ls", "echo \x00"]),
-    ("cmd", 'for /f %i in ("a") do del %i', ["rm -f a"]),
-    ("cmd", "(echo a & echo del b) > c.bat & c", ["echo a", "echo del b", "./c.bat", "a", "rm -f b"]),
-    ("cmd", 'cd..&echo.>nul&find "a" b', ["cd ..", "echo .", "grep a b"]),
-    ("cmd", 'python -c "print(\\"a b\\")" & call build.bat', ['python -c print("a b")', "build.bat"]),
-    ("cmd", 'start "" /wait a.exe b', ["a b"]),
     ("applescript", 'do shell script "rm " & quoted form of "a b"', ["rm a b"]),
     ("applescript", 'set c to "rm a"\ndo shell script c', ["rm a"]),
     ("applescript", 'tell application "Finder" to delete folder "a" of home', ["trash ~/a"]),
@@ -47,14 +35,13 @@ def test_commands_have_their_effect_in_bash(language: Language, code: str, comma
     assert script.uncertain == ()
 
 
-@pytest.mark.parametrize("line", ["cmd.exe /c 'del a'", "fish -c 'rm -f a'", "echo 'rm -f a' | fish"])
+@pytest.mark.parametrize("line", ["fish -c 'rm -f a'", "echo 'rm -f a' | fish"])
 def test_other_shells_are_followed_from_bash(line: str) -> None:
     """Code for another shell in a command line of bash is read in its own language."""
     assert ("rm", "-f", "a") in [command.words for command in parse(line).commands]
 
 
-@pytest.mark.parametrize("language", ["fish", "cmd"])
 @pytest.mark.parametrize("code", ["echo (a", "a; " * TOKENS_MAX], ids=["unclosed", "long"])
-def test_unreadable_code_is_uncertain(language: Language, code: str) -> None:
+def test_unreadable_code_is_uncertain(code: str) -> None:
     """Code that is wrong or too long is never taken for harmless."""
-    assert parse(code, language).uncertain or language == "cmd"
+    assert parse(code, "fish").uncertain

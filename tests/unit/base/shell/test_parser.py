@@ -105,7 +105,6 @@ def test_a_line_over_the_limit_is_not_parsed() -> None:
 def test_extreme_input_raises_nothing(line: str) -> None:
     """Deeply nested, long and invalid lines return a script."""
     assert isinstance(parse(line), ShellScript)
-    assert isinstance(parse(line, "powershell"), ShellScript)
 
 
 def test_a_command_refers_to_its_sources() -> None:

@@ -22,7 +22,7 @@ from claudebench.agents.guard.paths.call_paths import PATH_CHARS_MAX
 from claudebench.agents.guard.paths.globs import globs_of
 from claudebench.base.secrets.redaction import masked
 from claudebench.base.shell.limits import SCRIPTS_FACTOR
-from claudebench.base.shell.model import EMPTY_RANGE, ShellScript, has_unknown
+from claudebench.base.shell.model import EMPTY_RANGE, UNANALYSED_CODE, UNANALYSED_SHELLS, ShellScript, has_unknown
 from claudebench.base.shell.parser import parse_with_scripts
 
 if TYPE_CHECKING:
@@ -69,7 +69,8 @@ class ScriptRuns:
         unchecked = current.unchecked
         if is_complete and _adds_only_clear_commands(commands):  # then unclear code is in the old lines
             unchecked = tuple(part for part in unchecked if part not in original.unchecked)
-        return ShellScript(tuple(commands), unchecked=unchecked, is_partial=current.is_partial)
+        uncertain = (UNANALYSED_CODE,) if _adds_unanalysed_code(commands, current, original) else ()
+        return ShellScript(tuple(commands), uncertain, unchecked, is_partial=current.is_partial)
 
     def _find_current(self, word: str, directory: str) -> list[tuple[str, str]]:
         scripts = self._find(word, directory)
@@ -120,6 +121,14 @@ class ScriptRuns:
 def _adds_only_clear_commands(commands: list[ShellCommand]) -> bool:
     added = [command for command in commands if not command.is_exempt]
     return bool(added) and all(command.has_certain_words and command.code_from == EMPTY_RANGE for command in added)
+
+
+def _adds_unanalysed_code(commands: list[ShellCommand], current: ShellScript, original: ShellScript) -> bool:
+    """Whether an agent's changes run code for PowerShell, cmd or Nushell. Such code in the old lines does not count."""
+    if UNANALYSED_CODE not in current.uncertain:
+        return False
+    added_programs = {command.program.lower() for command in commands if not command.is_exempt}
+    return UNANALYSED_CODE not in original.uncertain or not UNANALYSED_SHELLS.isdisjoint(added_programs)
 
 
 def _identify(command: ShellCommand) -> tuple[object, ...]:

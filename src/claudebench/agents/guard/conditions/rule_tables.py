@@ -15,21 +15,6 @@ Words = tuple[str, ...]
 Classes = tuple[PathClass, ...]
 
 
-def lower_noun(name: str) -> str:
-    """Return the cmdlet `Publish-Module` as `Publish-module`, because PowerShell ignores case. Other names stay.
-
-    The parser has already normalised the verb.
-    """
-    verb, hyphen, noun = name.partition("-")
-    return verb + hyphen + noun.lower() if hyphen and verb[:1].isupper() else name
-
-
-def add_lower_nouns(names: Words) -> Words:
-    """Return the program names as written, plus the `lower_noun` form of each cmdlet."""
-    cmdlets = [lower_noun(name) for name in names if name[:1].isupper()]
-    return tuple(dict.fromkeys((*names, *cmdlets))) if cmdlets else names
-
-
 class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Conditions on one simple command of a command line. In the descriptions, "it" is this command."""
 
@@ -91,8 +76,8 @@ class CommandMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
             return False
         if globs_of(self.except_program).match(program):
             return False
-        programs = globs_of(add_lower_nouns(self.program))
-        return not programs.has_globs or programs.match(lower_noun(program))
+        programs = globs_of(self.program)
+        return not programs.has_globs or programs.match(program)
 
 
 class FileMatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

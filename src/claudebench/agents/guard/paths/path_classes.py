@@ -69,7 +69,7 @@ _DEVICE = re.compile(
 )
 _NETWORK = re.compile(r"/dev/(?:tcp|udp)/([^/]*)")
 _NEARBY_HOST = re.compile(r"127\..*|::1|\[::1\]|[A-Za-z][\w-]*")  # this host, or a name on its own network
-HOMES = re.compile(r"(/home|(/[A-Z]:|/mnt/[a-z])?/(?i:Users))(/[^/]+)?|/root|/var/root|/HKCU:(/(?i:Software))?")
+HOMES = re.compile(r"(/home|(/[A-Z]:|/mnt/[a-z])?/(?i:Users))(/[^/]+)?|/root|/var/root")
 ALL_HOMES = re.compile(r"(/home|(/[A-Z]:|/mnt/[a-z])?/(?i:Users))")
 _ALL_ENTRIES = re.compile(r"/(\*+|\.\*|\.\?\*|\?\*|\.\[[^/]*\]\*?|\{\*,\.\*\}|\[[^/]*\]\*)$")
 _ROOT_ENTRIES = re.compile(r"/[^/]?\*[^/]*")
@@ -99,7 +99,6 @@ _STARTUP = re.compile(
     r"|config/autostart/.*|config/(systemd/user|environment\.d)/.*|local/share/systemd/user/.*)$"
     r"|^/var/spool/(cron|at)(/.*)?$|(^|/)Library/Launch(Agents|Daemons)(/.*)?$"
     r"|(?i:/Start Menu/Programs/Startup(/.*)?|(^|/)(Windows)?PowerShell/[^/]*profile\.ps1)$"
-    r"|(?i:/CurrentVersion/Run(Once)?(/.*)?)$"
 )
 _HISTORY = re.compile(r"(^|/)(\.(bash|zsh|sh|python|psql|mysql)|ConsoleHost)_history(\.txt)?$")
 _BROWSER = re.compile(
@@ -147,8 +146,7 @@ _SERVER_SECRETS = re.compile(
 )
 _WINDOWS_ROOT = re.compile(r"(/[A-Z]:|/mnt/[a-z])(/\*?(\.\*)?)?$")
 _WINDOWS = re.compile(
-    r"(/[A-Z]:|/mnt/[a-z])/(Windows|System32|System|Program Files( \(x86\))?|ProgramData|Boot|Recovery)(/|$)"
-    r"|/HK(LM|CR|U):",
+    r"(/[A-Z]:|/mnt/[a-z])/(Windows|System32|System|Program Files( \(x86\))?|ProgramData|Boot|Recovery)(/|$)",
     re.IGNORECASE,
 )
 
@@ -233,7 +231,7 @@ _find_hidden_name = re.compile(r"\.(?:\.|(?<!\w\.)[A-Za-z])").search  # also fin
 # One of these, or a name that begins with a dot, is in every path of the classes below.
 _HINTS = (
     "id_", "etc/", "spool/", "Library", "Jenkinsfile", "-pipelines", "claudebench", "opencode", "Startup",
-    "rofile.ps1", "AppData", "_history", "CurrentVersion", "_key", "-key", ".key", "keystore", ".jks", ".p12", ".pfx",
+    "rofile.ps1", "AppData", "_history", "_key", "-key", ".key", "keystore", ".jks", ".p12", ".pfx",
     ".p8", ".kdbx", "credentials/", "secret.txt", "secrets.txt", "password.txt", "passwords.txt", "signing.pem",
     "_priv.pem",
 )  # fmt: skip

@@ -16,7 +16,7 @@ _PROCESS_ROOT = re.compile(r"^(/proc/[^/]+(/task/[^/]+)?/root(?=/|$))+")  # anot
 # /dev/null, and links that lead to files of the guard's own process
 _NOT_RESOLVED = re.compile(r"/dev/(null|std(in|out|err)|fd/\d+)$")
 _GLOB_PART = re.compile(r"/[^/]*[*?\[{]")
-DRIVE = re.compile(r"([A-Za-z]|HK[A-Za-z]{1,2}):(?=[\\/]|$)")  # also a root of the registry, such as `HKLM:`
+DRIVE = re.compile(r"([A-Za-z]):(?=[\\/]|$)")
 
 
 class LinkResolver:

@@ -18,7 +18,7 @@ from claudebench.agents.guard.facts.argv import arguments_of
 from claudebench.agents.guard.facts.hosts import hosts_in
 from claudebench.agents.guard.facts.tools import is_change, kind_of, paths_of, words_in_tool_name
 from claudebench.agents.guard.paths.globs import globs_of
-from claudebench.agents.guard.rules.rule_set import NUSHELL_RULE
+from claudebench.agents.guard.rules.rule_set import UNANALYSED_RULE
 from claudebench.base import regex
 
 if TYPE_CHECKING:
@@ -78,8 +78,8 @@ SQL_DESCRIPTIONS: dict[SqlEffect, str] = {
 
 def describe_command_match(script: ShellScript, paths: PathClassifier, hit: Hit) -> str:
     """Return why a rule matches a command, such as `npx runs "prisma migrate reset"`."""
-    if hit.rule is NUSHELL_RULE:
-        return "runs Nushell code"
+    if hit.rule is UNANALYSED_RULE:
+        return "runs code for PowerShell, cmd or Nushell"
     command = hit.command
     if not command:
         return ""
@@ -126,8 +126,6 @@ def _name_command(match: CommandMatch, command: ShellCommand, script: ShellScrip
     outer = find_outer_command(command, script)
     if outer is not command:
         return f"{outer.program} may run {quoted}"
-    if command.written:
-        return f'"{_shorten(command.written)}" works like {quoted}'
     return f"{command.wrappers[-1]} runs {quoted}" if command.wrappers else f"it runs {quoted}"
 
 

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from claudebench.agents.guard.conditions.budget import SEARCH_SHIFT
 from claudebench.agents.guard.conditions.command_conditions import matches_command, split_conditions, wrapper_names
-from claudebench.agents.guard.conditions.rule_tables import add_lower_nouns, lower_noun
 from claudebench.agents.guard.conditions.script_context import WRITING_PROGRAMS, executed_file
 from claudebench.agents.guard.conditions.word_conditions import GLOB_CHARS, has_option, has_text
 from claudebench.agents.guard.facts.hidden_commands import ProgramNames
 from claudebench.agents.guard.paths.globs import Globs, globs_of
 from claudebench.base import regex
+from claudebench.base.shell.model import UNANALYSED_SHELLS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -205,7 +205,8 @@ class CommandIndex:
         self._weight = sum(globs.weight for globs, _ in self._by_glob)
         self._fixed_cost = 1 + (len(self._by_glob) >> 4) + sum(globs.fixed_cost for globs, _ in self._by_glob)
         globs = (name.rstrip("*") for _, table in self._by_glob for name in table.match.program)
-        self.programs = ProgramNames({*self._by_name, *globs} - {""})
+        # No table names the shells that are not analysed, but their code needs approval in any program's arguments.
+        self.programs = ProgramNames({*self._by_name, *globs, *UNANALYSED_SHELLS} - {""})
 
     def _add(self, table: CommandTable) -> None:
         # Index the table by its literal program names and by its globs, unless it needs a test for each program.
@@ -213,7 +214,7 @@ class CommandIndex:
         if match.except_program or not match.program:
             self._by_exclusion.append(table)
             return
-        names = add_lower_nouns(match.program)
+        names = match.program
         for name in names:
             if GLOB_CHARS.isdisjoint(name):
                 self._by_name.setdefault(name, []).append(table)
@@ -262,10 +263,9 @@ class CommandIndex:
 
     def _program_tables(self, program: str) -> _ProgramTables:
         """Select the tables that can apply to a program, and cache them while there is room."""
-        name = lower_noun(program)
-        matching = (table for globs, table in self._by_glob if globs.match(name))
+        matching = (table for globs, table in self._by_glob if globs.match(program))
         others = (table for table in self._by_exclusion if table.match.fits_program(program))
-        selected = [*self._by_name.get(name, ()), *matching, *others]
+        selected = [*self._by_name.get(program, ()), *matching, *others]
         positions = tuple([table.position for table in selected])
         tables = self._by_positions.get(positions) or _ProgramTables(selected)
         if len(self._by_program) < CACHED_PROGRAMS_MAX:

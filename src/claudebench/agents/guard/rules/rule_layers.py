@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 REASON_CHARS_MAX = 300  # of a repository's rule
 GUARD_HOOK = "guard"
+# Former built-in rules. A file that still names one must load, because a load error makes every call need approval.
+REMOVED_RULES = frozenset({"cmdlet-delete", "cmdlet-disk", "cmdlet-machine", "cmdlet-publish"})
 _EXAMPLE = re.compile(r"^\[\[rule\.command\]\]  # (.+)$", re.MULTILINE)
 
 
@@ -179,6 +181,10 @@ def _restricted(rule: Rule) -> Rule:
     )
 
 
+def _is_removed(rules: Mapping[str, Rule], id_: str) -> bool:
+    return id_ in REMOVED_RULES and id_ not in rules
+
+
 def _find_rule(rules: Mapping[str, Rule], id_: str, where: str) -> Rule:
     if id_ not in rules:
         similar = nearest(id_, rules)
@@ -189,6 +195,8 @@ def _find_rule(rules: Mapping[str, Rule], id_: str, where: str) -> Rule:
 
 def _check_exception(rules: Mapping[str, Rule], exception: RuleException, layer: RuleLayer) -> None:
     """Raise `SettingsError` if an `[[exception]]` names an unknown rule, or one that denies."""
+    if _is_removed(rules, exception.rule):
+        return
     if _find_rule(rules, exception.rule, f"{layer.path}: [[exception]]").action == "deny":
         raise SettingsError(
             f"{layer.path}: rule {exception.rule!r} denies, so it cannot have an [[exception]]; "
@@ -198,6 +206,8 @@ def _check_exception(rules: Mapping[str, Rule], exception: RuleException, layer:
 
 def _apply_override(rules: dict[str, Rule], override: Override, layer: RuleLayer) -> None:
     """Change a rule's action in `rules`, or remove the rule. A looser action is ignored unless the layer may loosen."""
+    if _is_removed(rules, override.id):
+        return
     rule = _find_rule(rules, override.id, f"{layer.path}: [[override]]")
     strictness = 0 if override.action == "off" else STRICTNESS[override.action]
     if strictness < STRICTNESS[rule.action] and not layer.may_loosen:

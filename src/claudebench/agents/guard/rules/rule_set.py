@@ -17,7 +17,7 @@ from claudebench.agents.guard.rules.rule import Rule
 from claudebench.agents.guard.rules.rule_file import expressions_of
 from claudebench.agents.guard.rules.rule_index import CommandIndex
 from claudebench.base import regex
-from claudebench.base.shell.model import NUSHELL_CODE
+from claudebench.base.shell.model import UNANALYSED_CODE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -49,11 +49,11 @@ BUDGET_RULE = Rule(
     reason="checking this call against all rules takes too long. Split it into several calls.",
 )
 # A rule, because the engine ignores mere uncertainty in text that may not be a command line, such as typed input.
-NUSHELL_RULE = Rule(
+UNANALYSED_RULE = Rule(
     id="unchecked",
     severity="medium",
     action="ask",
-    reason=f"{NUSHELL_CODE}. Use bash, or the user must approve this command.",
+    reason=f"{UNANALYSED_CODE}. Use bash, or the user must approve this command.",
 )
 
 
@@ -108,8 +108,8 @@ class RuleSet:
                 self._hidden_command_hits(script, context, tool),
             )
         )
-        if NUSHELL_CODE in script.uncertain:
-            hits.append(Hit(NUSHELL_RULE))
+        if UNANALYSED_CODE in script.uncertain:
+            hits.append(Hit(UNANALYSED_RULE))
         return hits + self.repository.match_script(script, paths, tool, steps) if self.repository else hits
 
     def _command_hits(self, commands: Iterable[ShellCommand], context: ScriptContext, tool: str) -> Iterator[Hit]:
@@ -126,8 +126,8 @@ class RuleSet:
         """Yield rules that would stop the arguments of a program if they were a command, with the action `ask`."""
         for hidden in find_hidden_commands(script, self._command_index.programs):
             context.budget.spend(HIDDEN_COMMAND_STEPS)
-            if NUSHELL_CODE in hidden.uncertain:
-                yield Hit(NUSHELL_RULE)
+            if UNANALYSED_CODE in hidden.uncertain:
+                yield Hit(UNANALYSED_RULE)
             inner = ScriptContext(hidden, context.paths, context.budget, is_argument=True)
             for hit in self._command_hits(hidden.commands, inner, tool):
                 if hit.rule.action in ("deny", "ask"):

@@ -30,7 +30,7 @@ from claudebench.base.shell.bash.written_files import (
     texts_of,
 )
 from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin, substitutions_of
-from claudebench.base.shell.model import EMPTY_RANGE, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
+from claudebench.base.shell.model import EMPTY_RANGE, UNANALYSED_SHELLS, UNKNOWN, UNKNOWN_NONEMPTY, ShellCommand
 
 if TYPE_CHECKING:
     from claudebench.base.shell.syntax.nodes import SimpleCommand
@@ -169,6 +169,8 @@ def _follow_program(visitor: Visitor, command: CommandBuilder) -> None:
         versioned = _VERSIONED.fullmatch(name)  # `python3.12` has the handler of `python`
         if versioned:
             follow = visitor.grammar.programs[versioned[1]]
+    if follow is None and name.lower() in UNANALYSED_SHELLS:
+        follow = visitor.grammar.programs.get(name.lower())  # under WSL, `CMD.EXE` runs `cmd.exe`
     if follow is not None:
         follow(visitor, command)
     elif name in SHELLS:
@@ -264,7 +266,6 @@ def add_command(visitor: Visitor, command: CommandBuilder) -> None:
         value_sources=command.value_sources,
         unknown_variables=command.unknown_variables,
         recursive=scope.background and bool(command.words) and command.words[0].text in visitor.state.call_stack,
-        written=command.written,
         origin=visitor.state.origin,
     )
     visitor.state.commands.append(recorded)

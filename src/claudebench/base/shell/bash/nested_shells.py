@@ -17,7 +17,8 @@ from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord,
 from claudebench.base.shell.limits import LINE_BYTES_MAX, NESTED_MAX, SOURCE_BYTES_MAX
 from claudebench.base.shell.model import (
     EMPTY_RANGE,
-    NUSHELL_CODE,
+    UNANALYSED_CODE,
+    UNANALYSED_SHELLS,
     UNKNOWN,
     UNKNOWN_NONEMPTY,
     IndexRange,
@@ -26,7 +27,6 @@ from claudebench.base.shell.model import (
 )
 from claudebench.base.shell.quoting import insert_variables
 from claudebench.base.shell.scope import ARGUMENTS, UNKNOWN_VALUE, Scope, VariableValue, array_value
-from claudebench.base.shell.translators.cmd_code import cmd_to_bash
 from claudebench.base.shell.translators.fish_code import fish_to_bash
 from claudebench.base.shell.visitor import ScriptVisitor, Visitor
 
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 SHELLS = frozenset({"sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "nu", "rbash", "mksh"})
 INTERPRETER_PREFIXES = ("python", "node", "perl", "ruby", "php", "deno", "bun", "lua", "tclsh", "osascript", "pwsh")
 
-_TO_BASH = {"fish": fish_to_bash, "cmd": cmd_to_bash, "cmd.exe": cmd_to_bash}
 _OPTIONS_WITH_VALUE = frozenset({"-o", "-O", "+o", "+O", "--rcfile", "--init-file"})
 _STDIN_FILES = ("/dev/stdin", "-", "/dev/fd/0", "/proc/self/fd/0")
 _REBINDING_OPTIONS = {"hash": "p", "enable": "fn", "compgen": "CF", "set": "k"}
@@ -75,18 +74,18 @@ def visit_nested_script(
     lenient: bool = False,
     file_name: str = "",
 ) -> None:
-    """Visit shell code that a command runs. Code for fish and cmd is translated first. Nushell code is uncertain.
+    """Visit shell code that a command runs. Fish is translated first. Code for `UNANALYSED_SHELLS` is uncertain.
 
     With `same_shell` the code runs in the current shell. Otherwise it inherits the exported variables and gets
     `arguments`, beginning with `$0`. With `lenient`, unknown text is accepted in the arguments of read-only programs.
     `file_name` names the script file that contains the code, if any.
     """
     name = command.name if command.words else "assignment"
-    if name == "nu":
-        visitor.state.mark_uncertain(NUSHELL_CODE)
+    if name.lower() in UNANALYSED_SHELLS:
+        visitor.state.mark_uncertain(UNANALYSED_CODE)
         return
-    if name in _TO_BASH:
-        text = _TO_BASH[name](text)
+    if name == "fish":
+        text = fish_to_bash(text)
     first_command = len(visitor.state.commands)
     is_unclear = has_unknown(text) and not _has_harmless_values(visitor, command)
     if is_unclear:
@@ -169,7 +168,7 @@ def _set_positional_parameters(scope: Scope, command: CommandBuilder, arguments:
 def shell(visitor: Visitor, command: CommandBuilder) -> None:
     """Follow a shell such as `bash`, whose code comes from `-c`, standard input or a file."""
     if command.name == "nu" and any(_NUSHELL_EXECUTE.match(word.text) for word in command.words):
-        visitor.state.mark_uncertain(NUSHELL_CODE)
+        visitor.state.mark_uncertain(UNANALYSED_CODE)
     if command.name in ("fish", "nu"):
         # Rewrite `--command=CODE` as `-c CODE`.
         command = replace(command, words=[part for word in command.words for part in _short_option(word)])

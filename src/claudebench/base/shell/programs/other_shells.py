@@ -1,7 +1,7 @@
 """Code for shells that do not read the language of bash: PowerShell, cmd, AppleScript, fish and Nushell.
 
-fish and cmd are translated to bash, so that variables, pipes and nested code need no second reader. Nushell code is
-not analysed, and always makes the result uncertain.
+fish is translated to bash, so that variables, pipes and nested code need no second reader. Code for PowerShell, cmd and
+Nushell is not analysed, and always makes the result uncertain.
 """
 
 from __future__ import annotations
@@ -10,48 +10,92 @@ import re
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
 from claudebench.base.shell.bash.commands import follow_command
-from claudebench.base.shell.bash.nested_shells import follow_stdin_script, follow_written_script, visit_nested_script
-from claudebench.base.shell.command_builder import ExpandedWord
+from claudebench.base.shell.bash.nested_shells import follow_written_script
+from claudebench.base.shell.command_builder import CommandBuilder, ExpandedWord, Stdin
 from claudebench.base.shell.languages.applescript_code import read_applescript
-from claudebench.base.shell.languages.powershell import visit_powershell
 from claudebench.base.shell.languages.side_effects import SideEffects
+from claudebench.base.shell.model import UNANALYSED_CODE
 
 if TYPE_CHECKING:
-    from claudebench.base.shell.command_builder import CommandBuilder
     from claudebench.base.shell.model import Language
     from claudebench.base.shell.visitor import Visitor
 
-_RUNS = re.compile("//?[ckr]", re.IGNORECASE)
 _PROGRAMS: dict[Language, tuple[str, ...]] = {
-    "fish": ("fish", "-c"), "nushell": ("nu", "-c"), "cmd": ("cmd", "/c"), "applescript": ("osascript", "-e"),
-}  # fmt: skip
+    "fish": ("fish", "-c"),
+    "nushell": ("nu", "-c"),
+    "powershell": ("pwsh", "-c"),
+    "cmd": ("cmd", "/c"),
+    "applescript": ("osascript", "-e"),
+}
+# Git Bash needs `//c`. cmd needs no blank between switches or before the code, as in `/q/cdir`.
+_CMD_CODE_SWITCH = re.compile(r"(/+\w(:\w+)?)*/+[ckr]", re.IGNORECASE)
+# PowerShell accepts many spellings of `-Command` and `-EncodedCommand`, so these list the options that take no code.
+_POWERSHELL_SWITCH = re.compile(
+    r"(--?|/)(nop|noprofile|nologo|noni|noninteractive|noexit|l|login|sta|mta|f|file|v|version|h|help|\?)",
+    re.IGNORECASE,
+)
+_POWERSHELL_VALUE_OPTION = re.compile(r"(--?|/)(ep|executionpolicy|wd|workingdirectory|windowstyle)", re.IGNORECASE)
+_POWERSHELL_SCRIPT = re.compile(r"[^-].*\.ps1", re.IGNORECASE)
+_PLAIN_WORD = re.compile(r"[\w./\\:=~-]+")
 
 
-def visit_other_shell(visitor: Visitor, code: str, command: CommandBuilder, language: Language) -> None:
-    """Record the commands in code of another shell, as the commands with the same effect in bash.
+def visit_other_shell(visitor: Visitor, code: str, language: Language) -> None:
+    """Follow code in another language as if bash passed it to that language's program, as in `fish -c CODE`."""
+    words = [ExpandedWord(word) for word in (*_PROGRAMS[language], code)]
+    follow_command(visitor, CommandBuilder(words=words))
 
-    `command` is the program that runs the code, such as `pwsh` in `pwsh -c "Remove-Item x"`.
-    """
-    if language in _PROGRAMS:
-        words = [ExpandedWord(word) for word in (*_PROGRAMS[language], code)]
-        follow_command(visitor, replace(command, words=words))
+
+def powershell(visitor: Visitor, command: CommandBuilder) -> None:
+    """Mark the line as uncertain if PowerShell gets code from it, rather than the name of an existing script."""
+    texts = [word.text for word in command.words[1:]]
+    start = _skip_powershell_options(texts)
+    options = texts[:start]
+    operands = texts[start:]
+    if not operands:
+        _check_input(visitor, command)
+        return
+    # Without `-File`, Windows PowerShell joins its operands and runs them as code.
+    has_file_option = any(option.lstrip("-/").lower() in ("f", "file") for option in options)
+    joins_operands = command.name.lower().startswith("powershell") and not has_file_option
+    has_code = joins_operands and not all(map(_PLAIN_WORD.fullmatch, operands))
+    if _POWERSHELL_SCRIPT.fullmatch(operands[0]) and not has_code:
+        follow_written_script(visitor, operands[0], command)
     else:
-        visit_powershell(visitor, code, command)
+        visitor.state.mark_uncertain(UNANALYSED_CODE)
+
+
+def _skip_powershell_options(texts: list[str]) -> int:
+    """Return the index of the first word that may be code or a script."""
+    index = 0
+    while index < len(texts):
+        if _POWERSHELL_VALUE_OPTION.fullmatch(texts[index]):
+            index += 2
+        elif _POWERSHELL_SWITCH.fullmatch(texts[index]):
+            index += 1
+        else:
+            break
+    return index
 
 
 def cmd(visitor: Visitor, command: CommandBuilder) -> None:
-    """Follow `cmd /c COMMAND` and `cmd FILE`. Git Bash needs `//c`, because it takes `/c` for a path."""
-    texts = [word.text for word in command.words]
-    index = next((index for index, text in enumerate(texts) if _RUNS.fullmatch(text)), None)
-    if index is not None:
-        visit_nested_script(visitor, " ".join(texts[index + 1 :]), command)
-    elif texts[1:]:
+    """Mark the line as uncertain if cmd gets code from it: after `/c`, as input, or in a file that the line wrote."""
+    texts = [word.text for word in command.words[1:]]
+    if any(map(_CMD_CODE_SWITCH.match, texts)):
+        visitor.state.mark_uncertain(UNANALYSED_CODE)
+        return
+    _check_input(visitor, command)
+    if texts:
         follow_written_script(visitor, texts[-1], command)
-    else:
-        follow_stdin_script(visitor, command)
+
+
+def _check_input(visitor: Visitor, command: CommandBuilder) -> None:
+    """Mark the line as uncertain if a shell may get code from standard input, or from arguments that `xargs` adds."""
+    stdin = visitor.stdin_of(command)
+    if stdin.file and not command.open_ended:
+        follow_written_script(visitor, stdin.file, command)
+    elif command.open_ended or stdin != Stdin():
+        visitor.state.mark_uncertain(UNANALYSED_CODE)
 
 
 def osascript(visitor: Visitor, command: CommandBuilder) -> None:
