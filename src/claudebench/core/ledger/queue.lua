@@ -1,5 +1,5 @@
 -- queue: the queues of ready tasks, and which instance can take which task.
--- uses  task clock refuse deferred
+-- uses  task clock refuse deferred advice_extension
 -- KEYS  ready sigs denied delayed wake inst held placed component
 
 -- Adds a ready task to its queue and wakes a waiting claim, or adds a delayed task to `delayed`. Ignores other tasks.
@@ -93,7 +93,7 @@ local function not_covered(limits, sig)
   local type = string.match(sig, '^@[^,]+')
   if not takes_from(limits, sig) then
     local name = person(member_in(sig))
-    return refuse(CONFLICT, 'the task belongs to ' .. name .. '; start the worker with --from ' .. name)
+    return refuse(CONFLICT, 'the task belongs to ' .. name .. advise_on_foreign_task(name))
   elseif type and not limits.has[type] then
     return refuse(CONFLICT, 'the instance did not register the type of the task: ' .. string.sub(type, 2))
   elseif not type and limits.has_types then

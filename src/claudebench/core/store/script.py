@@ -7,7 +7,7 @@ line. Each argument becomes a local variable, each key `k_<name>`. Unused and un
 
 A part is a Lua file that scripts include. It is looked up in `scripts/lib` of the script's domain or `core` package,
 then in `LEDGERS` and `SHARED_PARTS`. So a script cannot include another domain's Lua, nor that of a higher package,
-except through a part named `*_extension`.
+except through a part named `*_extension`: `core` has its default, and a higher package can replace it.
 
 Scripts that change data have a second text, `keyed`, for calls with an idempotency key; it includes the part `once`.
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 LINES_MAX = 270
 PART_LOCALS_MAX = 130  # Lua allows 200 local variables; the rest is for a script's arguments, its body and the sweep
 SHARED_PARTS = ("core/store/scripts/lib", "core/log/scripts/lib", "core/resilience/scripts/lib")
-# A script uses the ledger of its own package and those after it. An extension comes from the first that has it.
+# The top layer is first. This is the only place where `core` names a higher package.
 LEDGERS = ("work/ledger", "agents/ledger", "core/ledger")
 IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
@@ -75,6 +75,35 @@ class LuaChunk:
 
     names: list[str]
     text: str
+
+
+@dataclass(frozen=True, slots=True)
+class PartFolders:
+    """The folders in which a Lua file finds its parts. `own` is searched first, and `ledgers` is like `LEDGERS`."""
+
+    own: str
+    ledgers: tuple[str, ...] = LEDGERS
+
+    def find(self, name: str) -> tuple[LuaSource, PartFolders]:
+        """Return a part, and the folders in which it finds its own parts.
+
+        Raises:
+            ScriptError: no folder has the part.
+        """
+        is_extension = name.endswith("_extension")
+        folders = self.ledgers if is_extension else (self.own, *self._visible_ledgers(), *SHARED_PARTS)
+        for folder in folders:
+            if part := _read_part(folder, name):
+                return part, PartFolders(folder, self.ledgers)
+        raise ScriptError(f"the part {name} is neither in {self.own} nor among the shared parts of core")
+
+    def _visible_ledgers(self) -> tuple[str, ...]:
+        """Return the ledger of the file's package and those below it. Any other file sees only the lowest."""
+        package = self.own.partition("/")[0]
+        for index, ledger in enumerate(self.ledgers):
+            if ledger.startswith(f"{package}/"):
+                return self.ledgers[index:]
+        return self.ledgers[-1:]
 
 
 class LuaSource:
@@ -301,21 +330,25 @@ class LuaScript:
     def read_parts(self) -> None:
         """Read the files of all parts now, because an update of the package may replace them before the first call."""
         for name in (*self._source.header_words("uses"), "once"):
-            _read_with_dependencies(name, self._own_parts)
+            _read_with_dependencies(name, PartFolders(self._own_parts))
 
     @cached_property
     def plain(self) -> ScriptText:
         """The text for calls without an idempotency key."""
-        return self._make_text(is_keyed=False)
+        return self.assemble(is_keyed=False)
 
     @cached_property
     def keyed(self) -> ScriptText | None:
         """The text for calls with an idempotency key; None if the script does not change data."""
-        return self._make_text(is_keyed=True) if self.changes else None
+        return self.assemble(is_keyed=True) if self.changes else None
 
-    def _make_text(self, *, is_keyed: bool) -> ScriptText:
-        """Assemble the script with its parts and flags. A frequent script also gets its Redis function."""
-        chunks = _assemble(self._source, self._own_parts, keyed=is_keyed)
+    def assemble(self, *, is_keyed: bool, ledgers: tuple[str, ...] = LEDGERS) -> ScriptText:
+        """Return a new text of the script, with its parts and flags. A frequent script also gets its Redis function.
+
+        Raises:
+            ScriptError: a part is missing, or an argument is unused.
+        """
+        chunks = _assemble(self._source, PartFolders(self._own_parts, ledgers), keyed=is_keyed)
         flags = self._source.header_words("flags")
         shebang = f"#!lua flags={','.join(flags)}\n" if flags else ""
         code = f"{shebang}local shared = {{calls = 1}}\n{_join(chunks)}"
@@ -370,20 +403,11 @@ def _read_part(folder: str, name: str) -> LuaSource | None:
     return LuaSource(name, file.read_text(encoding="utf-8")) if name.isidentifier() and file.is_file() else None
 
 
-def _find_part(name: str, own_parts: str) -> tuple[LuaSource, str]:
-    own_ledger = {"work": 0, "agents": 1}.get(own_parts.partition("/")[0], -1)
-    folders = LEDGERS if name.endswith("_extension") else (own_parts, *LEDGERS[own_ledger:], *SHARED_PARTS)
-    for folder in folders:
-        if part := _read_part(folder, name):
-            return part, folder
-    raise ScriptError(f"the part {name} is neither in {own_parts} nor among the shared parts of core")
-
-
 @cache
-def _read_with_dependencies(name: str, own_parts: str) -> None:
-    part, folder = _find_part(name, own_parts)
+def _read_with_dependencies(name: str, folders: PartFolders) -> None:
+    part, part_folders = folders.find(name)
     for dependency in (*part.header_words("needs"), *part.header_words("uses")):
-        _read_with_dependencies(dependency, folder)
+        _read_with_dependencies(dependency, part_folders)
 
 
 def _defined_names(line: str) -> list[str]:
@@ -400,26 +424,26 @@ def _function_body(lines: Iterator[str]) -> Iterator[str]:
             return
 
 
-def _include_parts(names: list[str], own_parts: str, defined: set[str]) -> list[LuaChunk]:
+def _include_parts(names: list[str], folders: PartFolders, defined: set[str]) -> list[LuaChunk]:
     """Return the parts `names` and the parts that they use. Skip those in `defined`, and add the others to it."""
     chunks: list[LuaChunk] = []
     for name in names:
         if name in defined:
             continue
         defined.add(name)
-        part, folder = _find_part(name, own_parts)
-        chunks += _include_parts(part.header_words("needs"), folder, defined)
+        part, part_folders = folders.find(name)
+        chunks += _include_parts(part.header_words("needs"), part_folders, defined)
         if "when" in part.header:
-            chunks.append(_conditional_block(part, folder, frozenset(defined)))
+            chunks.append(_conditional_block(part, part_folders, frozenset(defined)))
         else:
-            chunks += [*_include_parts(part.header_words("uses"), folder, defined), *part.chunks]
+            chunks += [*_include_parts(part.header_words("uses"), part_folders, defined), *part.chunks]
     return chunks
 
 
 @cache  # most scripts have the same blocks
-def _conditional_block(part: LuaSource, folder: str, defined: frozenset[str]) -> LuaChunk:
+def _conditional_block(part: LuaSource, folders: PartFolders, defined: frozenset[str]) -> LuaChunk:
     """Return a part and the parts that it uses, wrapped in an `if` with the condition of its `when` header."""
-    block, _ = _drop_unused([*_include_parts(part.header_words("uses"), folder, set(defined)), *part.chunks])
+    block, _ = _drop_unused([*_include_parts(part.header_words("uses"), folders, set(defined)), *part.chunks])
     return LuaChunk([], f"if {part.header['when']} then\n{_join(block)}\nend")
 
 
@@ -444,7 +468,7 @@ def _drop_unused(chunks: list[LuaChunk]) -> tuple[list[LuaChunk], set[str]]:
     return needed[::-1], used
 
 
-def _assemble(source: LuaSource, own_parts: str, *, keyed: bool) -> list[LuaChunk]:
+def _assemble(source: LuaSource, folders: PartFolders, *, keyed: bool) -> list[LuaChunk]:
     """Return a script's complete code: variables for its arguments, the parts that it uses, and its body."""
     arguments = [word for word in source.header_words("ARGV") if word != "..."]
     part_names = source.header_words("uses")
@@ -457,7 +481,7 @@ def _assemble(source: LuaSource, own_parts: str, *, keyed: bool) -> list[LuaChun
     if arguments:
         values = ", ".join(f"ARGV[{number}]" for number in range(1, len(arguments) + 1))
         head.append(f"local {', '.join(arguments)} = {values}")
-    parts = _include_parts(part_names, own_parts, set())
+    parts = _include_parts(part_names, folders, set())
     chunks, used = _drop_unused([*parts, LuaChunk([], body)])
     if unused := [name for name in arguments if name not in used and name != "given_ms"]:
         raise ScriptError(f"{source.name}.lua does not use its argument {unused[0]}")

@@ -1,6 +1,8 @@
 -- task_extension: keeps a task in step with its change, its pull request and its agent.
 -- uses  task refuse changes pull_requests unlanded_work agent_sessions instructions
 -- KEYS  children waits session inst
+--
+-- It replaces core/ledger/task_extension.lua, which describes each function that the ledger calls.
 
 -- Returns an error if a task is the placeholder of an outsider's issue, else nil.
 local function refuse_unapproved(t)
@@ -38,7 +40,6 @@ local function refuse_deletion(t)
   if p and not ends_pull_request and (t.n == p.n or redis.call('EXISTS', k_children(t.n)) == 1) then
     return refuse(CONFLICT, "the task's pull request is not finished; merge or close it, or cancel the task's parts")
   end
-  
 end
 
 local function state_of_work(t)
@@ -46,7 +47,6 @@ local function state_of_work(t)
   return c and c.state
 end
 
--- Returns what will happen to a comment that is added to a task now: a key of `OUTLOOKS` (core/domains/tasks/model.py).
 local function comment_outlook(t)
   if blocks(t.status) then return 'stopped' end
   local c = change_of(t)
@@ -70,8 +70,8 @@ end
 local function after_completion(t) delete_pull_if_empty(t) end
 
 local function before_cancellation(t)
-  send_message(reader_of(t), '', nil,
-    '"Your task t-' .. t.n .. ' was cancelled. Stop working on it, and tell the user."')
+  local message = '"Your task t-' .. t.n .. ' was cancelled. Stop working on it, and tell the user."'
+  send_message(reader_of(t), '', nil, message)
   if has_unlanded_work(t) then
     add_comment(t.n, 'claudebench', '"The task was cancelled before its work had landed. The work is kept: '
       .. '`claudebench task takeover t-' .. t.n .. '` opens it for the user."')
@@ -97,7 +97,6 @@ local function may_expire_with(p)
   end
   return p.state == 'unopened' and not has_unmerged_work(p)
 end
-
 
 local function keeps_finished_task(t)
   local p = t.options.pull_root and pull_request_of(t)

@@ -239,6 +239,23 @@ def test_the_lua_of_the_store_knows_no_domain() -> None:
     assert not [path.name for path in paths if re.search("(?i)task|session|vote", path.read_text())]
 
 
+def test_the_lua_of_core_names_no_command_line() -> None:
+    """No Lua file in `core` has a `claudebench` command or one of its options."""
+    command_line = re.compile(r"claudebench [a-z]|--[a-z]")
+
+    assert not [path.name for path in (SOURCE / "core").rglob("*.lua") if command_line.search(path.read_text())]
+
+
+def test_an_extension_replaces_every_function_of_its_default() -> None:
+    """Each `*_extension` part of a higher layer has a default in `core`, and defines all of its names."""
+
+    def read_names(path: Path) -> set[str]:
+        return {name for chunk in LuaSource(path.stem, path.read_text()).chunks for name in chunk.names}
+
+    for path in SOURCE.rglob("*_extension.lua"):
+        assert read_names(path) >= read_names(SOURCE / "core" / "ledger" / path.name), path
+
+
 def test_every_lua_file_is_loaded_by_the_app() -> None:
     """There are no unused script files, and titles and hashes are unique."""
     titles = {f"{path.parts[-3]}.{path.stem}" for path in SOURCE.rglob("*.lua") if not is_part(path)}

@@ -1,7 +1,7 @@
 -- members: returns the members, after adding, replacing or removing one.
 --
 -- flags  allow-oom
--- uses  refuse
+-- uses  refuse advice_extension
 -- KEYS  people haltevents signins salt
 -- ARGV  step name member last_read event
 -- Returns {{member (JSON), ...}, {ids of browser sessions, ...}, salt}. `step` is 'read', 'add', 'replace' or 'remove'.
@@ -11,7 +11,7 @@ local MEMBERS_MAX = 1000
 if step ~= 'read' then
   local stored = redis.call('HGET', k_people, name)
   if step == 'add' and stored then
-    return refuse(CONFLICT, name .. ' is a member already; for a new token, type: claudebench member rotate ' .. name)
+    return refuse(CONFLICT, name .. ' is a member already' .. advise_on_existing_member(name))
   elseif step == 'add' and redis.call('HLEN', k_people) >= MEMBERS_MAX then
     return refuse(LIMIT, 'there are too many members; remove some first', 'reason', 'members', 'limit', MEMBERS_MAX)
   elseif step ~= 'add' and not stored then

@@ -463,7 +463,7 @@ OUTLOOKS = NO_READER | {
 
 
 def describe_outlook(task_id: str, outlook: str, *, is_instruction: bool) -> str:
-    """Return what will happen to a new comment. `outlook` is from agents/ledger/instructions.lua."""
+    """Return what will happen to a new comment. `outlook` is from the Lua function `comment_outlook`."""
     if is_instruction or outlook in NO_READER:
         return OUTLOOKS[outlook].format(task_id)
     return f"The comment is saved on {task_id}. Only comments that the task's user sends in person are instructions."

@@ -54,8 +54,8 @@ class OptionalTaskState(msgspec.Struct, frozen=True, omit_defaults=True):
     precedes_parts: bool = False  # its parts wait for it, see `core/ledger/split_tasks.lua`
     is_asking: bool = False  # the task waits for an answer, and its `result` is the question
     needs_approval: bool = False  # it is the placeholder of an outsider's issue, see `issues.py`
-    had_worktree: bool = False  # it may have work for the merge queue, see `work/ledger/unlanded_work.lua`
-    pull_root: int = 0  # the top-level task of its unmerged pull request, see `work/ledger/pull_requests.lua`
+    had_worktree: bool = False  # it may have work for the merge queue
+    pull_root: int = 0  # the top-level task of its unmerged pull request
 
 
 NO_OPTIONS = OptionalTaskState()

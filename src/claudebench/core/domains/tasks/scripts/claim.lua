@@ -2,7 +2,7 @@
 -- If a leader spreads the tasks, a worker gets those that are reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
--- uses  presence sweep claiming queue wait_reasons refuse deferred
+-- uses  presence sweep claiming queue wait_reasons refuse deferred advice_extension
 -- KEYS  task session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted awaited
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
@@ -16,7 +16,7 @@ if not limits then
   return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
 end
 if halted ~= '' then
-  return refuse(CONFLICT, halted .. '; no task can be claimed until `claudebench resume`', 'reason', 'halted')
+  return refuse(CONFLICT, halted .. '; no task can be claimed' .. advise_on_halt(), 'reason', 'halted')
 end
 
 local function first_awaited()

@@ -13,6 +13,7 @@ if not finished(t) and not is_free(t) and not t.options.placed_ms then
 end
 local refusal = refuse_deletion(t)
 if refusal then return refusal end
+
 withdraw(t, '')
 before_deletion(t)
 remove_ready(t)

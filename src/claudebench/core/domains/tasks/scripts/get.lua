@@ -1,6 +1,6 @@
 -- get: returns a task.
 --
--- uses  refuse wait_reasons
+-- uses  refuse wait_reasons advice_extension
 -- KEYS  task meta done comments children waits stuck
 -- ARGV  n
 -- Returns {doc, row, result, error, text, metadata, description, arguments, open dependencies, progress, comments, up
@@ -27,8 +27,8 @@ if tonumber(n) > tonumber(redis.call('HGET', k_meta, 'seq') or 0) then
 end
 for _, range in ipairs(cmsgpack.unpack(redis.call('HGET', k_meta, 'skipped') or cmsgpack.pack({}))) do
   if range[1] <= tonumber(n) and tonumber(n) <= range[2] then
-    return refuse(NOT_FOUND, 'the task was lost when the store lost changes, or never existed; ' ..
-      'run: claudebench data loss', 'reason', 'lost')
+    return refuse(NOT_FOUND, 'the task was lost when the store lost changes, or never existed' .. advise_on_loss(),
+      'reason', 'lost')
   end
 end
 local completed = redis.call('GETBIT', k_done, n) == 1

@@ -1,6 +1,6 @@
 -- report: stores the progress of a task and appends its output to the log, for its holder.
 --
--- uses  presence sweep transitions refuse event
+-- uses  presence sweep transitions refuse event advice_extension
 -- KEYS  task evmeta
 -- ARGV  given_ms actor meta n instance epoch progress output output_bytes unfinished
 -- `progress` and `output` are the payloads of the events, '' for none. Returns {position}. `outputAfter` is a position
@@ -21,7 +21,7 @@ if output ~= '' and written > OUTPUT_MAX then
     'reason', 'output', 'limit', OUTPUT_MAX)
 end
 if output ~= '' and tonumber(redis.call('HGET', k_evmeta, 'largeBytes') or 0) > LARGE_MAX then
-  return refuse(LIMIT, 'the log is full of events that subscribers have not read; see claudebench event lag',
+  return refuse(LIMIT, 'the log is full of events that subscribers have not read' .. advise_on_full_log(),
     'reason', 'log', 'limit', LARGE_MAX)
 end
 

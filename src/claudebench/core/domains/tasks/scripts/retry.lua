@@ -1,6 +1,6 @@
 -- retry: resets a finished task to pending. Only a user can retry a dead letter.
 --
--- uses  presence sweep task task_agent transitions refuse event task_extension
+-- uses  presence sweep task task_agent transitions refuse event task_extension advice_extension
 -- ARGV  given_ms actor meta n epoch is_person has_choice choice
 -- `epoch` is the epoch in which the task ended, or ''. If `has_choice` is 1, `choice` replaces the task's agent.
 -- Returns {position, n, doc, row, result, error, text, metadata}.
@@ -8,8 +8,7 @@ local t = load_task(n)
 if not t then return refuse(NOT_FOUND, 'there is no such task') end
 if refuse_task(t) then return refuse_task(t) end
 if has_choice == '1' and t.status == 'pending' then
-  return refuse(CONFLICT, 'the task is pending; change its agent with: claudebench task update t-' .. t.n
-    .. " --agent '" .. choice .. "'")
+  return refuse(CONFLICT, 'the task is pending' .. advise_on_pending_task(t, choice))
 end
 if t.options.is_asking then return refuse_asking(t) end
 if not finished(t) then

@@ -1,5 +1,5 @@
 -- task_agent: changes the agent that a task has chosen, which moves the task to another queue.
--- uses  task queue ownership refuse
+-- uses  task queue ownership refuse advice_extension
 --
 -- `choice` is a text such as 'claude:haiku', or '' for any agent.
 
@@ -16,8 +16,7 @@ local function changes_agent(t, choice) return choice ~= (agent_in(t.sig) or '')
 -- Returns an error if the task's agent cannot be changed, else nil.
 local function refuse_agent(t, choice)
   if is_taken(t, '') and not finished(t) then
-    return refuse(CONFLICT, t.owner .. ' has the task; to change its agent, cancel it and retry it with --agent',
-      'assignedTo', t.owner)
+    return refuse(CONFLICT, t.owner .. ' has the task' .. advise_on_taken_task(), 'assignedTo', t.owner)
   end
   return refuse_kind(signature_with(t, choice))
 end
