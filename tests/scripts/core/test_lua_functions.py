@@ -205,7 +205,7 @@ async def test_a_group_of_calls_does_what_they_do_alone(ledger: Ledger) -> None:
 
 
 async def test_a_crash_in_a_group_affects_only_its_call(ledger: Ledger) -> None:
-    """The calls around one whose Lua raises an error succeed, and their deferred writes are made."""
+    """The calls around one whose Lua raises an error succeed, and the ledger stays consistent."""
     await create_until_fcall(ledger)
     *settings, task = ledger.tasks.creation_arguments(task_to_create(TaskCreateRequest(text="a task")))
     calls = [ledger.connection.change(CREATE, ledger.origin(), *settings, each) for each in (task, b"", task, b"")]

@@ -1,19 +1,19 @@
 -- ownership: the owner of a task and its lease, from the reservation to the end.
--- uses  task queue dependencies clock deferred
+-- uses  task queue dependencies clock
 -- KEYS  held own reserved lease dead done finished waits stuck inst asking task
 
 -- Makes instance i the task's owner. Every change of owner increments the epoch.
 local function own_task(t, i)
   t.owner = i
   t.epoch = next_epoch(t)
-  zadd(k_held(i), rank(t), t.n)
-  zadd(k_own(i), t.n, t.n)
+  redis.call('ZADD', k_held(i), rank(t), t.n)
+  redis.call('ZADD', k_own(i), t.n, t.n)
 end
 
 -- Ends a task's reservation, lease and time limit, so that it no longer counts towards its owner's load.
 local function remove_hold(t)
   if t.owner ~= '' then
-    zrem(k_held(t.owner), t.n)
+    redis.call('ZREM', k_held(t.owner), t.n)
     if t.was == 'pending' then redis.call('ZREM', k_reserved(t.owner), t.n) end
   end
   unmark_placed(t)
@@ -30,7 +30,7 @@ local function free_task(t)
     t.ready_ms = now_ms
   end
   remove_hold(t)
-  if t.owner ~= '' then zrem(k_own(t.owner), t.n) end
+  if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
   t.status = 'pending'
   t.owner = ''
   t.epoch = next_epoch(t)
@@ -64,7 +64,7 @@ local function finish(t, status, field, value)
   discount_kind(t)
   t.status = status
   t.finished_ms = now_ms
-  zadd(k_finished, now_ms, t.n)
+  redis.call('ZADD', k_finished, now_ms, t.n)
   if t.dead then redis.call('ZADD', k_dead, now_ms, t.n) end
   if status == 'completed' then
     t.options.precedes_parts = nil -- see split_tasks.lua

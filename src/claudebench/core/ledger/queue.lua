@@ -1,5 +1,5 @@
 -- queue: the queues of ready tasks, and which instance can take which task.
--- uses  task clock refuse deferred advice_extension
+-- uses  task clock refuse advice_extension
 -- KEYS  ready sigs denied delayed wake inst held placed component
 
 -- Adds a ready task to its queue and wakes a waiting claim, or adds a delayed task to `delayed`. Ignores other tasks.
@@ -7,7 +7,7 @@
 local function add_ready(t)
   if t.options.run_at_ms then redis.call('ZADD', k_delayed, t.options.run_at_ms, t.n) end
   if not is_ready(t) then return end
-  zadd(k_ready(t.sig), rank(t), t.n)
+  redis.call('ZADD', k_ready(t.sig), rank(t), t.n)
   add_count(k_sigs, t.sig, 1)
   for _, i in ipairs(t.deny) do redis.call('ZADD', k_denied(t.sig, i), rank(t), t.n) end
   redis.pcall('PUBLISH', k_wake, t.sig)
@@ -17,7 +17,7 @@ end
 local function remove_ready(t)
   if t.options.run_at_ms then redis.call('ZREM', k_delayed, t.n) end
   if not is_ready(t) then return end
-  zrem(k_ready(t.sig), t.n)
+  redis.call('ZREM', k_ready(t.sig), t.n)
   add_count(k_sigs, t.sig, -1)
   for _, i in ipairs(t.deny) do redis.call('ZREM', k_denied(t.sig, i), t.n) end
 end

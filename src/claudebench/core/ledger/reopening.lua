@@ -1,5 +1,5 @@
 -- reopening: resets a finished task, and makes tasks wait again for dependencies that were reopened.
--- uses  task queue dependencies event deferred task_extension
+-- uses  task queue dependencies event task_extension
 -- KEYS  task own dead done finished waits stuck dependents
 
 -- Makes task t wait for its uncompleted dependency n, unless it does already. Nobody may hold t.
@@ -47,9 +47,9 @@ end
 
 -- Resets a finished task to pending, and returns the event's position.
 local function reopen(t)
-  if t.owner ~= '' then zrem(k_own(t.owner), t.n) end
+  if t.owner ~= '' then redis.call('ZREM', k_own(t.owner), t.n) end
   redis.call('ZREM', k_dead, t.n)
-  zrem(k_finished, t.n)
+  redis.call('ZREM', k_finished, t.n)
   redis.call('SETBIT', k_done, t.n, 0)
   redis.call('HDEL', k_task(t.n), 'result', 'error', 'outputBytes')
   before_reopening(t)

@@ -1,5 +1,5 @@
 -- task: a task as it is stored: its row, its order, its indexes and its comments.
--- uses  clock refuse event persons deferred
+-- uses  clock refuse event persons
 -- KEYS  meta task ls kinds memberkinds labelled children comments
 
 -- Returns the member to whom the tasks with this signature belong, or '' for the server's owner.
@@ -79,15 +79,15 @@ end
 
 -- Adds a task to the three sorted lists of its status.
 local function list_task(t)
-  zadd(k_ls(t.status, 'created'), t.n, t.n)
-  zadd(k_ls(t.status, 'priority'), priority_rank(t), t.n)
-  zadd(k_ls(t.status, 'updated'), t.updated_ms, t.n)
+  redis.call('ZADD', k_ls(t.status, 'created'), t.n, t.n)
+  redis.call('ZADD', k_ls(t.status, 'priority'), priority_rank(t), t.n)
+  redis.call('ZADD', k_ls(t.status, 'updated'), t.updated_ms, t.n)
 end
 
 local function unlist(t, status)
-  zrem(k_ls(status, 'created'), t.n)
-  zrem(k_ls(status, 'priority'), t.n)
-  zrem(k_ls(status, 'updated'), t.n)
+  redis.call('ZREM', k_ls(status, 'created'), t.n)
+  redis.call('ZREM', k_ls(status, 'priority'), t.n)
+  redis.call('ZREM', k_ls(status, 'updated'), t.n)
 end
 
 -- Saves a task and updates its lists. `...` are further hash fields and their values. Returns the packed row.
@@ -98,7 +98,7 @@ local function store_task(t, ...)
     t.lost, t.releases, t.queued_ms, next(t.options) and t.options or nil})
   redis.call('HSET', k_task(t.n), 'row', row, ...)
   if t.was == t.status then
-    zadd(k_ls(t.status, 'updated'), now_ms, t.n)
+    redis.call('ZADD', k_ls(t.status, 'updated'), now_ms, t.n)
     return row
   end
   if t.was then unlist(t, t.was) end
@@ -125,6 +125,11 @@ local function stored(n)
   return redis.call('HMGET', k_task(n), 'doc', 'row', 'result', 'error', 'text', 'metadata')
 end
 
+-- Adds to a field of a hash, and deletes the field at 0.
+local function add_count(key, field, delta)
+  if redis.call('HINCRBY', key, field, delta) == 0 then redis.call('HDEL', key, field) end
+end
+
 -- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
 -- All unfinished tasks count, because delayed, waiting and held ones return to the queues without a check. Tasks
 -- without a type and roles do not count. Each member has a separate limit, so that nobody uses up another's.
@@ -141,7 +146,7 @@ end
 -- Returns an error if a new task with this signature would exceed the limit of different signatures, else nil.
 local function refuse_kind(sig)
   local kinds, kinds_max = kinds_of(sig)
-  if sig == '' or was_counted(kinds, sig) then return nil end
+  if sig == '' then return nil end
   if redis.call('HLEN', kinds) >= kinds_max and redis.call('HEXISTS', kinds, sig) == 0 then
     return refuse(LIMIT, 'unfinished tasks have too many different types and sets of required roles',
       'reason', 'requires', 'limit', kinds_max)

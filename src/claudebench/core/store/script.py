@@ -50,7 +50,7 @@ _RUN_GROUP = """\
 local function run_group(keys, arguments)
   if not keys[1] then return 1 end
   KEYS = keys
-  shared = {calls = #keys, is_function = true}
+  shared = {calls = #keys}
   local arity = #arguments / #keys
   local replies = {}
   for call = 1, #keys do
@@ -59,7 +59,6 @@ local function run_group(keys, arguments)
     if not is_done then reply = {err = type(reply) == 'table' and reply.err or tostring(reply)} end
     replies[call] = reply or false
   end
-  if shared.at_end then shared.at_end() end
   if #keys == 1 then return replies[1] end
   return replies
 end"""

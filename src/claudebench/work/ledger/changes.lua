@@ -1,5 +1,5 @@
 -- changes: the stored record of a change, which is the work of one task in the merge queue.
--- uses  clock task event deferred
+-- uses  clock task event
 -- KEYS  changerecords changedetails openchanges serieschanges closedchanges queuedchanges asidechanges finished
 --
 -- A change `c` has the fields of `ChangeRecord` (work/change.py), and these:
@@ -88,7 +88,7 @@ local function list_closed_change(c)
   if oldest then delete_change(load_change(oldest)) end
   -- Retention takes a task off its list while the change is unmerged.
   local t = c.n and load_task(c.n)
-  if t and finished(t) then zadd(k_finished, t.finished_ms, t.n) end
+  if t and finished(t) then redis.call('ZADD', k_finished, t.finished_ms, t.n) end
 end
 
 -- Saves a change and updates its lists.

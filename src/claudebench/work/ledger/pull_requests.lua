@@ -1,5 +1,5 @@
 -- pull_requests: the stored record of a pull request, and the tasks that belong to it.
--- uses  task dependencies changes event deferred
+-- uses  task dependencies changes event
 -- KEYS  pullrequests activepulls endedpulls task children finished changemeta
 --
 -- A pull request `p` has the fields of `PullRequestRecord` (work/merge_queue/pull_branch/model.py), and these:
@@ -112,7 +112,7 @@ local function unmark_pull_tasks(p)
   for _, t in ipairs(tasks_of_pull(p)) do
     t.options.pull_root = nil
     store_options(t)
-    if finished(t) then zadd(k_finished, t.finished_ms, t.n) end -- retention may have skipped it
+    if finished(t) then redis.call('ZADD', k_finished, t.finished_ms, t.n) end -- retention may have skipped it
   end
 end
 

@@ -2,7 +2,7 @@
 -- If a leader spreads the tasks, a worker gets those that are reserved for it, and with the hybrid scheduler one other.
 --
 -- flags  allow-oom
--- uses  presence sweep claiming queue wait_reasons refuse deferred advice_extension
+-- uses  presence sweep claiming queue wait_reasons refuse advice_extension
 -- KEYS  task session sigs placed wake inst
 -- ARGV  given_ms actor meta claims_max lease_ms halted awaited
 -- Returns {position, deadline_ms, n, row, doc, text, metadata, description, arguments, n, ...}; the position is '' if
@@ -10,7 +10,6 @@
 -- the reason. With the task numbers `awaited`, it claims only these and their dependencies, also beyond the capacity.
 local BYTES_MAX = 1048576
 local HELD_MAX = 1000
-end_deferral() -- in case the group's previous call failed
 local limits = capabilities(actor)
 if not limits then
   return refuse(NOT_FOUND, 'the instance is not registered; call system.register first', 'instanceId', actor)
@@ -39,8 +38,6 @@ local picked, room
 if claims_max ~= '1' and awaited == '' and not is_assigned then
   picked, room = pick_many(actor, limits, tonumber(claims_max))
 end
--- The other ways to find a task read the queues again after each one, so they cannot defer.
-if picked then defer_writes(#picked) end
 
 local function find_task(count)
   if picked and picked[count] then return load_task(picked[count]) end
@@ -66,7 +63,6 @@ for count = 1, room or tonumber(claims_max) do
     bytes = bytes + #(value or '')
   end
 end
-end_deferral()
 -- An empty reply is not stored for the idempotency key, so a waiting claim can try again with the same key.
 reply.is_repeatable = reply[1] == ''
 return reply

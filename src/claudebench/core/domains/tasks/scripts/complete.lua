@@ -1,7 +1,7 @@
 -- complete: completes a task for its holder. A repeated call returns the same reply and changes nothing.
 --
 -- flags  allow-oom
--- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event deferred task_extension
+-- uses  presence sweep transitions ownership attempts reopening split_tasks refuse event task_extension
 -- ARGV  given_ms actor meta n instance epoch result
 -- Returns {position, status, finished_ms}.
 local t = load_task(n)
@@ -15,7 +15,7 @@ if resume_parts(t) then
   renew_dependencies(t)
   return {last_position(), t.status, t.finished_ms}
 end
-defer_writes(shared.calls)
+
 finish(t, 'completed', 'result', result)
 after_completion(t)
 local fenced = epoch ~= '' and 'true' or 'false'

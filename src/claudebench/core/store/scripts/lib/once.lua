@@ -1,5 +1,5 @@
 -- once: applies a change with an idempotency key once. Repeated calls get the stored reply.
--- uses  clock refuse expiry deferred
+-- uses  clock refuse expiry
 -- KEYS  idem idemage
 --
 -- Needs `once_key` and `fingerprint`. A key is stored for KEPT_MS, and each new key deletes up to two expired ones.
@@ -14,7 +14,6 @@ local function has_too_many_keys() return redis.call('ZCOUNT', k_idemage, '(' ..
 
 -- Deletes old keys for all calls of the group, and returns whether there is room for this call's key.
 local function make_room_for_keys()
-  end_deferral()
   local count = redis.call('ZCARD', k_idemage)
   local is_full = count >= KEYS_MAX
   local delete_until_ms = now_ms + (is_full and KEPT_MS - KEPT_MIN_MS or 0)
@@ -55,6 +54,6 @@ local function keep_reply(reply)
   local packed = cmsgpack.pack({fingerprint, reply, until_ms})
   if #packed > REPLY_BYTES then packed = cmsgpack.pack({fingerprint, false, until_ms}) end
   redis.call('HSET', k_idem, once_key, packed)
-  zadd(k_idemage, until_ms, once_key)
+  redis.call('ZADD', k_idemage, until_ms, once_key)
   return reply
 end
