@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
     from claudebench.core.store.script import LuaScript
 
+SPARE_LOCALS = 20  # of the 200 that Lua allows
+
 
 def function_of(script: LuaScript) -> StoreFunction:
     assert script.plain.function
@@ -62,9 +64,13 @@ async def test_the_store_accepts_every_function(connection: Connection) -> None:
 
 
 async def test_every_script_has_room_for_more_variables(connection: Connection) -> None:
-    """Each text compiles with ten more local variables, so a small change to a shared part cannot break it."""
+    """Each text compiles with spare local variables, so a small change to a shared part cannot break it.
+
+    If this fails, move constants and helpers into the one function that uses them.
+    """
+    spare = "local _ " * SPARE_LOCALS
     for text in (text for script in SCRIPTS for text in script.texts):
-        await connection.command("SCRIPT", "LOAD", text.text.replace("local K =", "local _ " * 10 + "local K =", 1))
+        await connection.command("SCRIPT", "LOAD", text.text.replace("local K =", f"{spare}local K =", 1))
 
 
 async def test_a_call_sees_nothing_of_the_one_before(connection: Connection) -> None:

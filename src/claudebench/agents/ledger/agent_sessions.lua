@@ -84,7 +84,6 @@ end
 
 -- Unread messages for an agent session. Its next hook that accepts text returns them.
 local UNREAD_MAX = 20
-local UNREAD_KEPT_MS = 604800000 -- 7 days
 
 -- Returns who receives messages about a running task: the session that its worker started, or else its owner. Returns
 -- '' if the task is not running.
@@ -103,6 +102,7 @@ end
 local function has_unread_max(i) return redis.call('LLEN', k_unread(i)) >= UNREAD_MAX end
 
 local function add_to_inbox(i, entry)
+  local UNREAD_KEPT_MS = 604800000 -- 7 days
   redis.call('RPUSH', k_unread(i), entry)
   redis.call('PEXPIRE', k_unread(i), UNREAD_KEPT_MS)
 end

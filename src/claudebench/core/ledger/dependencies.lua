@@ -4,7 +4,6 @@
 
 -- A task that depends on task n is in the set waits:n, or in stuck:n if n has failed or was cancelled or deleted.
 -- Its field `waiting` counts its dependencies of both kinds, and `blocked` only the second kind.
-local SETTLED_MAX = 100
 
 -- Returns the status of task n, or 'gone' if it does not exist. A completed task stays 'completed' after its deletion.
 -- Until its pull request is merged it is 'unmerged', except for a `dependent` (optional) in the same pull request.
@@ -43,6 +42,7 @@ end
 -- Updates up to SETTLED_MAX dependents of task n, and moves them from the set `from` to the set `to`, if there is one.
 -- Returns whether more may remain.
 local function move_dependents(n, from, to, waiting_delta, blocked_delta)
+  local SETTLED_MAX = 100
   local dependents = redis.call('SPOP', from, SETTLED_MAX)
   for _, dependent in ipairs(dependents) do
     local t = load_task(dependent)

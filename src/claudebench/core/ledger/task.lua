@@ -108,8 +108,8 @@ local function store_task(t, ...)
 end
 
 -- Saves only a task's options. Its time of update stays, so the task still matches its latest event.
-local OPTIONS_POSITION = 21
 local function store_options(t)
+  local OPTIONS_POSITION = 21
   local row = cmsgpack.unpack(redis.call('HGET', k_task(t.n), 'row'))
   row[OPTIONS_POSITION] = next(t.options) and t.options or nil
   redis.call('HSET', k_task(t.n), 'row', cmsgpack.pack(row))
@@ -133,11 +133,11 @@ end
 -- Counts the unfinished tasks with each type and set of required roles. Their number limits the work of a claim.
 -- All unfinished tasks count, because delayed, waiting and held ones return to the queues without a check. Tasks
 -- without a type and roles do not count. Each member has a separate limit, so that nobody uses up another's.
-local KINDS_MAX = 500
-local MEMBER_KINDS_MAX = 50
 
 -- Returns the key that counts the tasks with this signature, and how many signatures it may have.
 local function kinds_of(sig)
+  local KINDS_MAX = 500
+  local MEMBER_KINDS_MAX = 50
   local member = member_in(sig)
   if member == '' then return k_kinds, KINDS_MAX end
   return k_memberkinds(member), MEMBER_KINDS_MAX
@@ -177,14 +177,12 @@ local function relabel(t, labels)
   add_related(t)
 end
 
-local COMMENTS_MAX = 100
-local INSTRUCTIONS_KEPT = 50
-
 -- Returns the number of a stored comment that is an instruction (see instructions.lua), else nil.
 local function instruction_number(comment) return tonumber(string.match(comment, '^{"at":%d+,"number":(%d+)') or '') end
 
 -- Deletes a task's oldest comment, except the newest instructions: no flood of comments may displace them.
 local function delete_oldest_comment(n)
+  local INSTRUCTIONS_KEPT = 50
   local instructions = 0
   local oldest
   for _, comment in ipairs(redis.call('LRANGE', k_comments(n), 0, -1)) do
@@ -197,6 +195,7 @@ end
 
 -- Stores a comment, and returns the event's position. `fields` is JSON that ends with a comma, or ''.
 local function push_comment(n, fields, by, text)
+  local COMMENTS_MAX = 100
   local comment = '"by":"' .. by .. '","text":' .. text .. '}'
   local length = redis.call('LPUSH', k_comments(n), string.format('{"at":%d,', now_ms) .. fields .. comment)
   if length > COMMENTS_MAX then delete_oldest_comment(n) end

@@ -14,6 +14,9 @@ Scripts that change data have a second text, `keyed`, for calls with an idempote
 Defining a Lua function costs about 0.5 us per call, so unused functions are left out. A part with `when` runs only if
 that condition holds: the parts that it `uses` are included in its block, those that it `needs` before it. A frequent
 script is also a `StoreFunction`, whose functions are defined only once, and which can run a group of calls.
+
+Lua allows 200 local variables in a scope, and each top-level name of an included part is one. So a constant that only
+one function of a shared part uses belongs inside that function.
 """
 
 from __future__ import annotations
@@ -34,7 +37,6 @@ if TYPE_CHECKING:
     from importlib.resources.abc import Traversable
 
 LINES_MAX = 270
-PART_LOCALS_MAX = 130  # Lua allows 200 local variables; the rest is for a script's arguments, its body and the sweep
 SHARED_PARTS = ("core/store/scripts/lib", "core/log/scripts/lib", "core/resilience/scripts/lib")
 # The top layer is first. This is the only place where `core` names a higher package.
 LEDGERS = ("work/ledger", "agents/ledger", "core/ledger")
@@ -42,7 +44,6 @@ IDEMPOTENCY_ARGUMENTS = ["once_key", "fingerprint"]
 _HEADER = re.compile(r"^-- (\w+)(?:: | {2})(.*)$")
 _DEFINITION = re.compile(r"local (?:function (?P<function>\w+)|(?P<variables>\w+(?:, \w+)*))")
 _CONSTANTS = re.compile(r"local [\w, ]+ = (?:(?:-?\d+|'[^']*')(?:, )?)+(?: --.*)?")
-_NUMBER_CONSTANT = re.compile(r"local ([A-Z_]+) = (-?\d+)(?: --.*)?")
 _KEY = re.compile(r"k_(?<!\wk_)(\w+)(?:\(([^()]*)\))?")  # begins with text, which is searched 20 times faster than \b
 _VARIABLE = re.compile(r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|--.*|\.\.\.?|[.:]\w+|(\w+)""")  # not in texts or fields
 _FORBIDDEN = re.compile(r"redis\.p?call\(\s*['\"]((?i:KEYS|\w*SCAN|EVAL\w*|FLUSH\w*))")
@@ -484,24 +485,7 @@ def _assemble(source: LuaSource, folders: PartFolders, *, keyed: bool) -> list[L
     chunks, used = _drop_unused([*parts, LuaChunk([], body)])
     if unused := [name for name in arguments if name not in used and name != "given_ms"]:
         raise ScriptError(f"{source.name}.lua does not use its argument {unused[0]}")
-    if sum(len(chunk.names) for chunk in chunks) > PART_LOCALS_MAX:
-        chunks = _inline_numbers(chunks)
     return [*(LuaChunk(_defined_names(line), line) for line in head), *chunks]
-
-
-def _inline_numbers(chunks: list[LuaChunk]) -> list[LuaChunk]:
-    """Replace the parts' numeric constants with their values, so that they need no local variables."""
-    code = _join(chunks)
-    values: dict[str, str] = {}
-    inlined = []
-    for chunk in chunks:
-        constant = _NUMBER_CONSTANT.fullmatch(chunk.text)
-        if constant and code.count(f" {constant[1]} = ") == 1:  # not defined or assigned again
-            values[constant[1]] = f"({constant[2]})"
-        else:
-            text = _VARIABLE.sub(lambda word: values.get(word[0], word[0]), chunk.text)
-            inlined.append(LuaChunk(chunk.names, text))
-    return inlined
 
 
 def _wrap_idempotent(body: str) -> str:

@@ -12,13 +12,10 @@
 --   details_revision, details_digest   the landed revision that the latest details describe, and its digest
 --   earlier_revisions                  the other landed revisions whose details are kept, newest first
 --   last_rejection  a hash of the last rejection, to recognise a double click
-local CHANGE_ID_LENGTH = 12
-local CLOSED_CHANGES_MAX = 10000
-local CLOSED_DETAILS_MAX = 200
-local CLOSED_DETAILS_KEPT_MS = 604800000 -- 7 days
 
 -- Must match `change_id_of` in work/change.py.
 local function change_id_of(t)
+  local CHANGE_ID_LENGTH = 12
   return string.sub(redis.sha1hex(string.format('t-%d %d', t.n, t.created_ms)), 1, CHANGE_ID_LENGTH)
 end
 
@@ -79,6 +76,9 @@ end
 -- Makes a change the newest closed one, and trims the older ones. The small records stay much longer than the details,
 -- so that a drop still applies to a clone with an old landing branch.
 local function list_closed_change(c)
+  local CLOSED_CHANGES_MAX = 10000
+  local CLOSED_DETAILS_MAX = 200
+  local CLOSED_DETAILS_KEPT_MS = 604800000 -- 7 days
   local newest_score = redis.call('ZRANGE', k_closedchanges, -1, -1, 'WITHSCORES')[2] or 0
   redis.call('ZADD', k_closedchanges, newest_score + 1, c.id)
   redis.call('PEXPIRE', k_changedetails(c.id), CLOSED_DETAILS_KEPT_MS)

@@ -3,16 +3,17 @@
 -- KEYS  ev evmeta meta component live
 --
 -- Needs the arguments `actor` and `meta`.
-local EVENTS_MAX = 2000000
-local CUT_SHARE = 2000 -- a log that is too long is cut to 1/CUT_SHARE below its limit
-local GROUP_EVENTS_MAX = 100000 -- more than a group of calls appends
-local ZERO = 48 -- the byte of `0`
-local LARGE_BYTES = 4096 -- evmeta counts the bytes of larger payloads, so that trim.lua can limit them
 
 -- Appends an event and returns its position. `...` are further fields of the envelope. With the distributed strategy
 -- the event is also published, with pcall, since the user of the store may not have permission to publish. Above
 -- EVENTS_MAX the oldest events are trimmed. To save time, the length is only checked if the position ends in 0.
 local function emit(type, subject, payload, ...)
+  local EVENTS_MAX = 2000000
+  local CUT_SHARE = 2000 -- a log that is too long is cut to 1/CUT_SHARE below its limit
+  local GROUP_EVENTS_MAX = 100000 -- more than a group of calls appends
+  local ZERO = 48 -- the byte of `0`
+  local LARGE_BYTES = 4096 -- evmeta counts the bytes of larger payloads, so that trim.lua can limit them
+
   local position = redis.call('XADD', k_ev, '*', 'type', type, 'subject', subject,
     'actor', actor, 'at', now_ms, 'payload', payload, 'meta', meta, ...)
   if #payload > LARGE_BYTES then redis.call('HINCRBY', k_evmeta, 'largeBytes', #payload) end

@@ -2,15 +2,15 @@
 -- uses  clock
 -- KEYS  meta
 
-local JUMP_MS = 172800000 -- 2 days
-local PAUSE_MS = 86400000 -- 1 day
-local MARK_EVERY_MS = 3600000 -- 1 hour
-local SET_BACK_MS = 60000 -- 1 minute
-
 -- Returns whether old data may be deleted. That is false for PAUSE_MS after the clock has advanced by more than JUMP_MS
 -- between two calls. Servers call it at least every half an hour for each workspace. A store that was off for longer
 -- than JUMP_MS has the same pause.
 local function may_expire()
+  local JUMP_MS = 172800000 -- 2 days
+  local PAUSE_MS = 86400000 -- 1 day
+  local MARK_EVERY_MS = 3600000 -- 1 hour
+  local SET_BACK_MS = 60000 -- 1 minute
+
   local marks = redis.call('HMGET', k_meta, 'expirySeen', 'expiryFrom')
   local step_ms = now_ms - (marks[1] or now_ms)
   local from_ms = tonumber(marks[2] or 0)

@@ -7,13 +7,12 @@
 -- retries of the others may be on their way.
 local KEYS_MAX = 1000000
 local KEPT_MS = 86400000 -- 1 day
-local REPLY_BYTES = 4096
-local KEPT_MIN_MS = 120000 -- 2 minutes
 
 local function has_too_many_keys() return redis.call('ZCOUNT', k_idemage, '(' .. now_ms, '+inf') >= KEYS_MAX end
 
 -- Deletes old keys for all calls of the group, and returns whether there is room for this call's key.
 local function make_room_for_keys()
+  local KEPT_MIN_MS = 120000 -- 2 minutes
   local count = redis.call('ZCARD', k_idemage)
   local is_full = count >= KEYS_MAX
   local delete_until_ms = now_ms + (is_full and KEPT_MS - KEPT_MIN_MS or 0)
@@ -48,6 +47,7 @@ end
 -- Stores a reply under the idempotency key, and returns it. Errors are not stored, nor replies with `is_repeatable`,
 -- whose calls changed nothing. For a reply over REPLY_BYTES, a repeated call gets an error with the outcome `done`.
 local function keep_reply(reply)
+  local REPLY_BYTES = 4096
   local code = tonumber(reply[1])
   if code and code < 0 or reply.is_repeatable then return reply end
   local until_ms = now_ms + KEPT_MS

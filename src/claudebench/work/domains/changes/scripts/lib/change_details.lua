@@ -4,10 +4,6 @@
 --
 -- The latest details are in the fields `details` and `diff`. When a landed revision's details are replaced, they move
 -- to `details:N`, `diff:N` and `digest:N`.
-local EARLIER_REVISIONS_MAX = 3
-local EARLIER_DIFFS_BYTES_MAX = 1000000 -- together
-local LARGE_DIFF_BYTES = 200000
-local LARGE_DIFF_KEPT_MS = 3600000 -- after its change is closed
 
 local function forget_revision(c, revision)
   redis.call('HDEL', k_changedetails(c.id), 'details:' .. revision, 'diff:' .. revision, 'digest:' .. revision)
@@ -15,6 +11,8 @@ end
 
 -- Copies the latest details to the fields of their revision, and forgets the oldest revisions.
 local function keep_revision(c)
+  local EARLIER_REVISIONS_MAX = 3
+  local EARLIER_DIFFS_BYTES_MAX = 1000000 -- together
   local key = k_changedetails(c.id)
   local revision = c.details_revision
   local details, diff = unpack(redis.call('HMGET', key, 'details', 'diff'))
@@ -51,6 +49,8 @@ end
 
 -- Frees the memory that only an open change needs.
 local function trim_closed_details(c)
+  local LARGE_DIFF_BYTES = 200000
+  local LARGE_DIFF_KEPT_MS = 3600000 -- after its change is closed
   local key = k_changedetails(c.id)
   for _, revision in ipairs(c.earlier_revisions or {}) do forget_revision(c, revision) end
   redis.call('HDEL', key, 'comments', 'output')

@@ -1,7 +1,6 @@
 -- change_records: finds, creates and saves changes, and measures their checks and waits.
 -- uses  clock task dependencies changes change_details runs refuse pull_requests
 -- KEYS  task changemeta openchanges
-local OPEN_CHANGES_MAX = 10000
 
 -- Returns the task with an id such as `t-7`, or nil.
 local function find_task(task_id)
@@ -43,6 +42,7 @@ end
 
 -- Returns an error if `count` more open changes would be too many.
 local function refuse_more_changes(count)
+  local OPEN_CHANGES_MAX = 10000
   if count == 0 or redis.call('ZCARD', k_openchanges) + count <= OPEN_CHANGES_MAX then return nil end
   return refuse(LIMIT, 'too many changes are open; merge or drop some', 'reason', 'changes', 'limit', OPEN_CHANGES_MAX)
 end
