@@ -42,7 +42,6 @@ from claudebench.core.resilience.policy import UNLIMITED
 from claudebench.core.rpc.command import HOOK_TRANSPORTS, handler
 from claudebench.core.rpc.command_docs import CommandDocs, Example
 from claudebench.core.rpc.context import Context
-from claudebench.core.rpc.stages import next_stage
 from claudebench.core.store.script import LuaScript
 from claudebench.core.store.workspaces import CHECK_WORKSPACE
 from claudebench.core.telemetry.tracing import current_span
@@ -250,7 +249,7 @@ async def pre_tool(  # noqa: PLR0917 - the services
     # `verdict` is what the rules and leases require. In watch mode it is only recorded, and `decision` allows the call.
     verdict = await protect_other_agents(decision, call, context, is_watching=is_watching)
     took_us = (perf_counter_ns() - started) // 1000
-    summary = await _summarise(call, context)
+    summary = await _summarise(call)
     # Save the files that the call can change. Whether that succeeds can change the verdict.
     saving = effects and CallSaving.describe(request, call, effects, summary, context, snapshots)
     if saving and (is_watching or verdict.decision != "deny"):
@@ -427,15 +426,11 @@ def _tool_call(
     )
 
 
-async def _summarise(call: ToolCall, context: Context) -> dict[str, Any]:
-    """Return the masked call. Under load, this is a stage of its own between deciding and recording."""
-    is_staged = context.caller.is_staged and not context.caller.turn  # a batch's later calls would overtake this one
-    if is_staged:
-        await next_stage()
-    summary = await asyncio.to_thread(summarise_call, call) if is_slow_to_summarise(call) else summarise_call(call)
-    if is_staged:
-        await next_stage()
-    return summary
+async def _summarise(call: ToolCall) -> dict[str, Any]:
+    """Return the call with its secrets masked."""
+    if is_slow_to_summarise(call):
+        return await asyncio.to_thread(summarise_call, call)
+    return summarise_call(call)
 
 
 def _complete_objection(decision: Decision, request: requests.PreTool, effects: SharedEffects | None) -> Decision:
