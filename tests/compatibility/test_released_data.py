@@ -1,7 +1,4 @@
-"""A server opens the data directory of each release, and continues with its work.
-
-The sample `development` is from the last version before the merge queue had revisions, commit 0b83299a.
-"""
+"""A server opens the data directory of each release, and continues with its work."""
 
 from __future__ import annotations
 
@@ -22,7 +19,7 @@ if TYPE_CHECKING:
 
 pytestmark = [
     pytest.mark.valkey,
-    pytest.mark.parametrize("version", sorted(each.stem for each in SAMPLES.glob("*.json"))),
+    pytest.mark.parametrize("version", sorted(each.stem for each in SAMPLES.glob("[0-9]*.json"))),
 ]
 MOVING = {"ageMs", "behindMs", "expiresInMs", "leaseMs", "nextRun", "head", "nextAfter", "hasMore", "uses"}
 """Fields that change with the time, or with the events of a start."""

@@ -27,8 +27,8 @@ MESSAGE_CUT = "\n[The rest of this message is cut off]"
 REVISION = rf"(?P<change>[0-9a-f]{{{CHANGE_ID_LENGTH}}})\.(?P<revision>[1-9][0-9]{{0,5}})"
 TASK_TRAILER = re.compile(rf"(?P<task>t-[0-9]{{1,18}}) \({REVISION}\)")
 """The value of our `Task` trailer."""
-OUR_KEY = re.compile(r"\b(Task-(?:Check|Created|Mark|Rejected|Reverts|Settled)|(?i:Task)(?= ?:\s*t-\d)) ?:")
-"""The key of one of our trailers, in this or an earlier format."""
+OUR_KEY = re.compile(r"\b((?i:Task)) ?:(?=\s*t-\d)")
+"""The key of our trailer."""
 TRAILER = re.compile(r"([A-Za-z][\w-]*|BREAKING CHANGE): \S")
 PROSE_TRAILER = re.compile(r"(BREAKING[ -]CHANGE|(?!Fixes)[A-Za-z]+): ")  # tools read `Signed-off-by` from one line
 LIST_MARKER = re.compile(r" {0,3}([-*+]|\d{1,9}[.)]) {1,4}")
@@ -191,7 +191,7 @@ def mark_follow_up(message: str) -> str:
 
 
 def without_task_trailer(message: str) -> str:
-    """Return a commit's message without the lines that the merge queue has added."""
+    """Return a commit's message without the trailer that the merge queue has added."""
     return "\n".join(line for line in message.split("\n") if not OUR_KEY.match(line)).strip()
 
 

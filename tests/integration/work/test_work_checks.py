@@ -143,13 +143,9 @@ async def test_the_repair_of_the_target_uses_its_attempts(backlog: Backlog) -> N
 
 
 async def test_no_broken_link_is_left_in_the_checkout(backlog: Backlog) -> None:
-    """Tools that follow every path, such as gulp, still work. The link of an earlier version becomes a file."""
-    old_link = backlog.shop / ".git/claudebench-landing/clone-id"
-    old_link.parent.mkdir()
-    old_link.symlink_to("0123456789abcdef")
+    """Tools that follow every path, such as gulp, still work."""
     await backlog.add("touch new")
 
     await backlog.work()
 
     assert [path for path in backlog.shop.rglob("*") if not path.exists()] == []
-    assert old_link.read_text() == "0123456789abcdef"

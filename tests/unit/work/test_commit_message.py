@@ -12,7 +12,6 @@ from claudebench.work.commit_message import (
     find_message,
     join_messages,
     mark_follow_up,
-    without_task_trailer,
     write_message,
 )
 from claudebench.work.merge_queue.history import QUOTED_REVISION
@@ -61,7 +60,7 @@ def test_the_body_is_wrapped() -> None:
     assert write(f"Add it\n\n{body}") == f"Add it\n\n{wrapped}\n\n{OURS}"
 
 
-@given(st.lists(st.sampled_from(["Task:", "Task-Mark:", "t-9", f"({ID}.9)", f"{ID}.9", " ", "\n", "\a", "x" * 70])))
+@given(st.lists(st.sampled_from(["Task:", "t-9", f"({ID}.9)", f"{ID}.9", " ", "\n", "\a", "x" * 70])))
 def test_no_trailer_can_be_forged(parts: list[str]) -> None:
     """Only our trailer names a revision, however the agent's text is wrapped."""
     message = write("".join(parts) + f"\n\n{'x' * 70} Task:\nt-9 ({ID}.9)")
@@ -129,11 +128,6 @@ def test_a_body_has_no_chat(written: str, body: str | None) -> None:
     expected = f"Fix it\n\n{body or written}"
     assert find_message(f"Fix it\n\n{written}", CommitStyle()) == expected
     assert default_message("Fix it", written) == expected
-
-
-def test_the_first_releases_trailers_are_removed() -> None:
-    """A restored change does not carry the result of an old check."""
-    assert without_task_trailer("Add it\n\nTask: t-1\nTask-Check: passed make\nTask-Rejected: t-1") == "Add it"
 
 
 def test_a_long_message_does_not_hide_the_next() -> None:

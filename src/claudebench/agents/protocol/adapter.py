@@ -36,7 +36,7 @@ class HookSender(msgspec.Struct, frozen=True, kw_only=True):
             adapters of Gemini and Copilot look for `?can-ask=yes`, which means that the agent has a terminal.
         entrypoint: how Claude Code was started, such as `cli` in a terminal and `sdk-cli` by `claude -p`.
         is_nested: whether another Claude Code started this one, which may then have inherited its entrypoint.
-        wait_s: how long the agent waits for the reply. 0, as with older settings, requires an immediate reply.
+        wait_s: how long the agent waits for the reply. 0 requires an immediate reply.
     """
 
     host_and_query: str = ""

@@ -47,7 +47,7 @@ class Project(SandboxSettings, frozen=True, kw_only=True, forbid_unknown_fields=
         directory: the monorepo folder in which both commands run, such as `backend`; '' for the top directory.
         remote: the Git remote on which workers of several machines share the landing branch, or ''.
         timeout_s: the time limit for the setup command, and separately for the check.
-        verified: whether the commands have passed, or the user chose to have no check. Earlier versions saved guesses.
+        verified: whether the commands have passed, or the user chose to have no check.
         team_digest: identifies the commands in `claudebench.toml` that the user last confirmed or declined.
     """
 

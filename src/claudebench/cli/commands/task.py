@@ -298,10 +298,6 @@ def _task_fields(task: dict[str, Any]) -> dict[str, Any]:
     if "agent" in task["metadata"]:
         label = "runsWith" if task["status"] == "in_progress" else "ranWith"
         fields[label] = fields["metadata"].pop("agent")
-    change = task["metadata"].get("change")
-    if isinstance(change, dict) and "diff" in change:
-        del fields["metadata"]["change"]
-        fields["change"] = f"claudebench review {task['id']}"
     if question := task.get("question"):  # its text is among the comments
         step = QUESTION_STEPS.get(question["kind"], "task answer {} TEXT").format(task["id"])
         fields["question"] = f"{question['kind']} of {question['by']}; claudebench {step}"

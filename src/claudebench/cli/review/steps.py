@@ -21,7 +21,7 @@ from claudebench.client.async_client import AsyncClient
 from claudebench.errors import Conflict, SettingsError
 from claudebench.work.change import ChangeState
 from claudebench.work.git.command import GitError
-from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.refs import MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import list_names
 from claudebench.work.programs.sandbox.server_check import require_closed_server
 from claudebench.work.review import decisions, overview
@@ -172,6 +172,8 @@ class TerminalReview:
         """Return the series, or None and the reason. The server's records are then the only source."""
         try:
             return self.read_series(), ""
+        except SeriesTooOld:  # the server has no records of its changes, so they would be hidden
+            raise
         except SettingsError as error:
             return None, error.message
         except (MergeQueuePaused, OSError) as error:

@@ -98,8 +98,7 @@ def _find_release(job: Job, error: BaseException) -> Outcome | None:
         question = to_utf8(job.mask(error.question).strip()[-QUESTION_CHARACTERS_MAX:]) or "(no message)"
         return _outcome(job, "task.ask", {"question": question, "kind": error.kind})
     if isinstance(error, SplitTask):
-        options = {"sandboxed": True} if error.sandboxed else {}  # an older server knows no such field
-        return _outcome(job, "task.split", {"parts": error.parts, **options})
+        return _outcome(job, "task.split", {"parts": error.parts, "sandboxed": error.sandboxed})
     if not isinstance(error, ReleaseTask) and job.cancel_reason != "stopped":
         return None
     delay_s = error.delay_s if isinstance(error, ReleaseTask) else 0.0

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 MIGRATIONS_DIR = Path(__file__).parent / "migrations"
 ADVISORY_LOCK = 0x636C6175646562  # "claudeb" in ASCII; the same for every server
 VERSION_TABLE = "record_version"
-OLDEST_REVISION = "0006"
+OLDEST_REVISION = "0009"
 
 
 def newest_revision() -> str:

@@ -18,7 +18,7 @@ import claudebench.core.domains.instances.projection
 import claudebench.core.domains.tasks.tables  # noqa: F401 - these imports add their tables to METADATA
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import Database, DatabaseAddress
-from claudebench.core.record.schema import VERSION_TABLE, newest_revision
+from claudebench.core.record.schema import OLDEST_REVISION, VERSION_TABLE, newest_revision
 from claudebench.core.record.tables import METADATA
 from claudebench.core.record.views import view_statements
 from claudebench.errors import InvalidBackup, Unavailable
@@ -59,7 +59,7 @@ def copy_sqlite(source: Path, folder: Path) -> Path:
 
 
 def check_sqlite(path: Path) -> None:
-    """Raise InvalidBackup if an SQLite file is damaged, contains foreign code, or has a newer schema."""
+    """Raise InvalidBackup if an SQLite file is damaged, contains foreign code, or has an unsupported schema."""
     if not path.stat().st_size:
         raise InvalidBackup("the record in this backup is damaged: it is empty")
     try:
@@ -73,6 +73,10 @@ def check_sqlite(path: Path) -> None:
         result = str(error)
     if result != "ok":
         raise InvalidBackup(f"the record in this backup is damaged: {result}")
+    if str(revision) < OLDEST_REVISION:
+        raise InvalidBackup(
+            "the record in this backup was written by an earlier development version; only that version can restore it"
+        )
     if str(revision) > newest_revision():
         raise InvalidBackup(
             f"the record in this backup has revision {str(revision)[:20]}, but this version supports "

@@ -55,11 +55,6 @@ class LoggedCommit:
         lines = self.message.replace("\r\n", "\n").rpartition("\n\n")[2].split("\n")
         return [line.removeprefix(f"{key}: ") for line in lines if line.startswith(f"{key}: ")]
 
-    def trailer(self, key: str) -> str:
-        """Return the value of a trailer, or '' if it is missing or repeated."""
-        values = self.trailers(key)
-        return values[0] if len(values) == 1 else ""
-
 
 Patch = dict[str, list[str]]
 """The changed lines of each file, in order, each starting with `+` or `-`. The key is the file's diff header.

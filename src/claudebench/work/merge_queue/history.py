@@ -16,9 +16,8 @@ from claudebench.work.change import CHANGE_ID_LENGTH
 from claudebench.work.commit_message import REVISION, TASK_TRAILER
 from claudebench.work.git.commit_log import DIFF_OPTIONS, LoggedCommit, read_log, read_patches
 from claudebench.work.git.merging.three_way import is_changelog, is_changelog_layout
-from claudebench.work.merge_queue import old_format
-from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX, find_merged
-from claudebench.work.merge_queue.refs import MergeQueuePaused
+from claudebench.work.merge_queue.merged import TARGET_COMMITS_MAX
+from claudebench.work.merge_queue.refs import SEEN_REF, MergeQueuePaused, SeriesTooOld
 from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
@@ -67,12 +66,14 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
 
     Raises:
         MergeQueuePaused: the series has more than `SERIES_MAX` commits, or a shallow clone lacks its start.
+        SeriesTooOld: an earlier development version has landed one of the commits.
     """
     options = ("--topo-order", "--reverse", f"--max-count={BRANCH_COMMITS_MAX}")
     ahead = await read_log(git, [tip, f"^{target}"], *options)
+    _refuse_old_format(ahead, target_ref)
     kept = ahead
     if not all(map(_is_task_work, ahead)):
-        former_ids = await _find_former_commits(git, tip, target, target_ref, [*bases, *old_format.find_bases(ahead)])
+        former_ids = await _find_former_commits(git, tip, target, target_ref, bases)
         kept = [commit for commit in ahead if commit.id not in former_ids or _is_task_work(commit)]
 
     # In a shallow clone, the oldest commit seems to have no parent. A rebuild would omit it and all before it.
@@ -80,14 +81,12 @@ async def read_series(git: Git, tip: str, target: str, target_ref: str, bases: I
     if has_root and await git.run("rev-parse", "--is-shallow-repository") == "true":
         raise MergeQueuePaused(f"This clone is shallow, and lacks the start of {LANDED}. Fetch the whole history.")
 
-    settled_ids = old_format.find_settled(ahead)
-    commits = [commit for commit in kept if commit.has_one_parent and commit.id not in settled_ids]
+    commits = [commit for commit in kept if commit.has_one_parent]
     if len(commits) > SERIES_MAX or len(ahead) == BRANCH_COMMITS_MAX:
         raise MergeQueuePaused(
             f"{LANDED} has more than {SERIES_MAX} commits that {target_ref} lacks. Check that the project has the "
             f"right target. If it has, merge {LANDED} into it yourself, or rename that branch to start a new series."
         )
-    commits = await _without_reverted(git, commits, target)
     return BranchContent(await _identify_all(git, commits), is_linear=len(commits) == len(kept))
 
 
@@ -133,7 +132,7 @@ async def _look_up(git: Git, ids: Iterable[str]) -> list[LoggedCommit]:
     return [found[commit_id] for commit_id in valid_ids if commit_id in found]
 
 
-async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str, bases: list[str]) -> set[str]:
+async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str, bases: Iterable[str]) -> set[str]:
     """Return the ids of the commits that the target once had, and has no longer."""
     fork_point = await git.run("merge-base", "--fork-point", "--end-of-options", target_ref, tip, codes=(0, 1, 128))
     former_tips = filter(COMMIT_ID.fullmatch, [*bases, fork_point])
@@ -141,22 +140,21 @@ async def _find_former_commits(git: Git, tip: str, target: str, target_ref: str,
     return {commit.id for commit in commits}
 
 
-async def _without_reverted(git: Git, commits: list[LoggedCommit], target: str) -> list[LoggedCommit]:
-    """Leave out the reverted commits of an old branch. A revert stays only if the target still needs it."""
-    reverts = old_format.find_reverts(commits)
-    if not reverts:
-        return commits
-    merged = await find_merged(git, commits, target)
-    in_target = merged.certain | merged.probable
-    left_out = set(reverts)
-    for reverted_id, revert_id in reverts.items():
-        if reverted_id not in in_target or revert_id in merged.certain:
-            left_out.add(revert_id)
-    return [commit for commit in commits if commit.id not in left_out]
+def _refuse_old_format(commits: list[LoggedCommit], target_ref: str) -> None:
+    # Every commit of that format has this trailer. A rebuild would take its tasks and reverts for the user's commits.
+    if not any(commit.trailers("Task-Mark") and not _is_task_work(commit) for commit in commits):
+        return
+    rename = "rename it"
+    if target_ref.startswith("refs/remotes/"):
+        rename = f"rename it here and on the remote, and delete {SEEN_REF}"
+    raise SeriesTooOld(
+        f"{LANDED} has commits of an earlier development version, which this version cannot read. "
+        f"Merge the branch into {target_ref} with git, or {rename}."
+    )
 
 
 def _is_task_work(commit: LoggedCommit) -> bool:
-    return commit.has_one_parent and (bool(identify_commit(commit).task_id) or old_format.is_revert(commit))
+    return commit.has_one_parent and bool(identify_commit(commit).task_id)
 
 
 async def _identify_all(git: Git, commits: list[LoggedCommit]) -> list[SeriesCommit]:
@@ -187,8 +185,8 @@ def identify_commit(commit: LoggedCommit) -> SeriesCommit:
     fields = (commit.id, commit.parent, commit.tree, commit.message, commit.author)
     # A project can have `Task` trailers of its own.
     trailers = [match for value in commit.trailers("Task") if (match := TASK_TRAILER.fullmatch(value))]
-    trailer = trailers[0] if len(trailers) == 1 else TASK_TRAILER.fullmatch(old_format.convert_trailers(commit))
-    if trailer:
+    if len(trailers) == 1:
+        trailer = trailers[0]
         revision = int(trailer["revision"])
         return SeriesCommit(
             *fields, change_id=trailer["change"], revision=revision, task_id=trailer["task"], is_merge=commit.is_merge

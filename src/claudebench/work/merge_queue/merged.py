@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from claudebench.work.git.commit_log import read_log, read_patches, read_paths
 from claudebench.work.git.merging.three_way import merge
-from claudebench.work.merge_queue import old_format
 from claudebench.work.merge_queue.edited_copies import find_edited_copies
 
 if TYPE_CHECKING:
@@ -80,7 +79,6 @@ async def find_merged(git: Git, commits: Sequence[LoggedCommit], target: str) ->
     for fork_point, group in by_fork_point.items():
         options = ("--topo-order", "--reverse", f"--max-count={TARGET_COMMITS_MAX}")
         if target_commits := await read_log(git, [target, f"^{fork_point}"], *options):
-            merged.certain.update(old_format.find_copied(group, target_commits))
             await _compare_content(git, group, target_commits, merged)
     return merged
 

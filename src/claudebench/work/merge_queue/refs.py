@@ -82,6 +82,10 @@ class SeriesEnded(MergeQueuePaused):
     """Raised when a pull request is merged or closed. Its task waits until the server knows what follows."""
 
 
+class SeriesTooOld(MergeQueuePaused):
+    """Raised when the landing branch has commits in a format that this version cannot read."""
+
+
 class Tips(NamedTuple):
     """The latest commits of the landing branch and of the target.
 
@@ -403,10 +407,8 @@ def _read_clone_id(state_dir: Path) -> str:
     with (state_dir / "clone-id.lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not file.is_file():
-            # An earlier version used a link to nothing, which breaks tools that search the checkout, such as gulp.
-            clone_id = file.readlink().name if file.is_symlink() else os.urandom(8).hex()
             temporary = state_dir / "clone-id.new"
-            temporary.write_text(clone_id)
+            temporary.write_text(os.urandom(8).hex())
             temporary.replace(file)
     return file.read_text()
 

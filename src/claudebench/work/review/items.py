@@ -269,7 +269,6 @@ def _read_task(task: dict[str, Any]) -> ReviewItem:
         created_at=task["createdAt"],
         text=task["text"],
         status=status,
-        change=_convert(metadata.get("change"), CodeChange),  # earlier versions stored it there
         worktree=worktree.get("path", ""),
         branch=worktree.get("branch", ""),
         may_have_issue=ISSUE_LABEL in task.get("labels", ()) or bool(task.get("parentId") or task.get("question")),
@@ -278,7 +277,7 @@ def _read_task(task: dict[str, Any]) -> ReviewItem:
     is_recent = status == "completed" and datetime.now(UTC) - datetime.fromisoformat(task["completedAt"]) < RECENT
     if status == "completed" and result.commit and has_landed:
         item.commit = result.commit
-        item.change = item.change or _change_of(result)
+        item.change = _change_of(result)
         item.group = "kept" if item.worktree and is_recent else ""
     elif status == "completed" and (result.check or result.files) and not result.branch:
         # An interactive session did the task in the user's checkout.
@@ -318,10 +317,6 @@ def _add_record(item: ReviewItem, record: ChangeRecord) -> None:
         item.approved_by = record.approved_by
         item.merge_requested_by = record.merge_requested_by
         item.merge_problem = record.merge_problem
-    if record.details and not record.details.agent and item.change and item.change.agent:
-        # The record was made from git after an upgrade, so only the task's metadata has the check and the agent.
-        record.details.check = item.change.check
-        record.details.agent = item.change.agent
     item.change = record.details or item.change
     item.saved_branch = "" if item.is_for_pull_request else record.saved_branch
     group = _group_change(item, record)

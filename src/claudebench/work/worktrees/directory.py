@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from claudebench.base.machine.files import erase, read_small
-from claudebench.work.git.command import Git
-from claudebench.work.model import CheckResult, RoundPhase, RoundState
+from claudebench.work.git.command import Git, GitError
+from claudebench.work.model import CheckResult, RoundState
 from claudebench.work.programs.eraser import discard
 from claudebench.work.programs.sandbox.git_view import GitView
 from claudebench.work.programs.sandbox.sandbox import Sandbox, sandbox_folder
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 RECORDS = "claudebench-tasks"  # not "claudebench": git would take .git/claudebench/t-17 for a broken branch
 RECORD_FORMAT = 2
-SETUP_VERSION = 2  # raise it when existing worktrees must be set up again; version 1 left hard links
+SETUP_VERSION = 2  # raise it when existing worktrees must be set up again
 SUBMODULE = "160000"  # git's file mode for a submodule
 CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 CACHE_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
@@ -112,15 +112,13 @@ class WorktreeRecord(msgspec.Struct, rename={"task_files": "own", "setup_files":
 
 
 def read_record(file: Path) -> WorktreeRecord:
-    """Read a worktree's record, which an earlier version may have written."""
+    """Read a worktree's record. Raises `GitError` if it has another format."""
     fields = json.loads(file.read_text())
-    if "format" not in fields:  # the first format had no phase
-        state = fields.get("memory", {})
-        if state.get("summary") is None:
-            state["summary"] = ""
-            state["phase"] = RoundPhase.REPAIR if state.get("feedback") else RoundPhase.WRITE
-        else:
-            state["phase"] = RoundPhase.SUBMIT
+    if fields.get("format") != RECORD_FORMAT:
+        raise GitError(
+            f"{file} was written by another version of ClaudeBench, and cannot be read. "
+            "Delete this file to start in a new worktree; the old worktree and its branch are kept."
+        )
     return msgspec.convert(fields, WorktreeRecord)
 
 

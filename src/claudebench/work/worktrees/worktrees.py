@@ -633,7 +633,7 @@ class Worktrees:
         """Return the task worktrees that may still have their dependencies."""
         worktrees = []
         for file in self._records_dir.glob("*.json"):
-            with suppress(OSError, ValueError):  # another worker has just removed it, or it is damaged
+            with suppress(OSError, ValueError, GitError):  # another worker has just removed it, or it is unreadable
                 record = read_record(file)
                 if record.created_at and record.base and not record.is_trimmed:
                     match = re.fullmatch(rf"{re.escape(self._prefix)}(t-\d+)(-\d+)?", file.stem)

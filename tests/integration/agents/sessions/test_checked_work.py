@@ -157,10 +157,10 @@ async def test_the_remembered_check_applies_in_a_worktree(shop: Path, tmp_path: 
 
 
 async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: Path) -> None:
-    """The list marks the task, and `task get` prints the result as fields and leaves the diff to the review."""
+    """The list marks the task, and `task get` prints the result as fields."""
     options = ("--url", shared.url, "--workspace", "unchecked-work")
     async with shared.client(workspace="unchecked-work") as client:
-        await client.call("task.create", text="Fix the login", metadata={"change": {"diff": "+secret"}})
+        await client.call("task.create", text="Fix the login")
         result = {"summary": "One\nTwo", "commit": "abc", "files": ["a.py", "b.py"], "check": "unchecked"}
         await client.call("system.register", instanceId="w", roles=[])
         await client.call("task.claim", instanceId="w")
@@ -171,11 +171,7 @@ async def test_the_command_line_shows_unchecked_work(shared: Server, tmp_path: P
     ]
 
     assert "completed, unchecked" in listed
-    assert (
-        "commit\tabc\nfiles\ta.py, b.py\ncheck\tunchecked\nchange\tclaudebench review t-1\n\nSummary:\nOne\nTwo"
-        in shown
-    )
-    assert "+secret" not in shown
+    assert "commit\tabc\nfiles\ta.py, b.py\ncheck\tunchecked\n\nSummary:\nOne\nTwo" in shown
 
 
 @for_each_row(

@@ -219,29 +219,3 @@ def test_the_only_copy_of_a_huge_file_stays(snapshots: LocalSnapshots, shop: Pat
         (shop / "rows.csv").rename(shop / "old.csv")
 
     assert [step.action for step in snapshots.undo("ada", "old.csv").steps] == ["skip"]
-
-
-def test_hard_links_of_an_earlier_version_are_taken_over(snapshots: LocalSnapshots, shop: Path) -> None:
-    """A deleted and a renamed file can still be restored, and no file keeps a second link."""
-    links = shop.parent / "data/undo/links"
-    links.mkdir()
-    names = ("deleted", "renamed", "untouched")
-    for name in names:
-        write_random(shop / name)
-        os.link(shop / name, links / str((shop / name).stat().st_ino))
-    before = read_tree(shop)
-    with snapshots.calling(shop):
-        (shop / "deleted").unlink()
-        (shop / "renamed").rename(shop / "other")
-    # The earlier version had no copies, and its ids ended before the checksum.
-    for table, column in (("files", "content"), ("changes", "old_content"), ("changes", "new_content")):
-        old_id = f"substr({column}, 1, length({column}) - 9)"
-        snapshots.journal.run(f"UPDATE {table} SET {column} = {old_id} WHERE length({column}) > 20")
-    snapshots.journal.run("DROP TABLE large_contents")
-    snapshots.journal.commit()
-
-    with closing(LocalSnapshots(shop.parent / "data")) as upgraded:
-        upgraded.undo("ada")
-
-    assert read_tree(shop) == before
-    assert {(shop / name).stat().st_nlink for name in names} == {1}

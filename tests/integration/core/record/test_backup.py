@@ -14,7 +14,7 @@ import sqlite3
 import stat
 import sys
 import tarfile
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -36,7 +36,7 @@ from claudebench.base.settings import load
 from claudebench.core.store.address import StoreAddress
 from claudebench.core.store.schema_version import SCHEMA_VERSION
 from claudebench.errors import ClaudeBenchError, InvalidBackup, SettingsError
-from claudebench.server.backup.record_copy import restore_rows
+from claudebench.server.backup.record_copy import check_sqlite, restore_rows
 from claudebench.server.backup.restore import restore
 from claudebench.server.backup.take import create_backup, open_connection
 from claudebench.testing import Server, eventually, serve
@@ -576,6 +576,15 @@ async def test_an_engine_with_a_known_hole_is_refused(good: bytes, tmp_path: Pat
         assert file_names(tmp_path) == ["b"]
         await restore(tmp_path / "b", settings, ignore_progress, trust=True)
     assert (tmp_path / "data" / "token").exists()
+
+
+def test_a_record_of_a_development_version_is_not_restored(tmp_path: Path) -> None:
+    """No server could start from it."""
+    with closing(sqlite3.connect(tmp_path / "record.db")) as connection:
+        connection.execute("CREATE TABLE record_version AS SELECT '0008' AS version_num")
+
+    with pytest.raises(InvalidBackup, match="earlier development version"):
+        check_sqlite(tmp_path / "record.db")
 
 
 @pytest.mark.valkey

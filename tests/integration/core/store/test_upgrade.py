@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.compatibility.renew import SAMPLES
+from tests.compatibility.sample_data import unpack
 from tests.integration.command_line import run_command
 from tests.integration.core.tasks.test_tasks import redis
 from tests.scripts.server_load import ServerLoad, snapshot, store_of
@@ -89,6 +91,20 @@ async def test_data_of_a_development_version_is_refused(tmp_path: Path, files: t
         "was written by an earlier development version and cannot be upgraded; start with an empty --data-dir" in error
     )
     assert record.read_bytes() == before
+
+
+@pytest.mark.valkey
+async def test_an_old_record_beside_a_current_store_is_refused(tmp_path: Path) -> None:
+    """The sample is from commit 0b83299a. Its record and its snapshots are not changed."""
+    data = unpack(SAMPLES / "development.tar.gz", tmp_path)
+    files = [data / "record.db", data / "undo/snapshots.db", *(data / "undo/links").iterdir()]
+    before = [file.read_bytes() for file in files]
+
+    result = await run_command(tmp_path, "up", "--port", "0", "--data-dir", str(data))
+
+    assert result.code
+    assert "this record was written by an earlier development version" in result.err
+    assert [file.read_bytes() for file in files] == before
 
 
 async def test_interrupted_migration_is_repeated(tmp_path: Path) -> None:

@@ -24,7 +24,6 @@ from tests.support.sample_changes import (
 )
 
 from claudebench.server.dashboard.pages.review.diff_view import LINES_MAX
-from claudebench.work.model import LANDED
 from claudebench.work.review.items import read_item
 
 if TYPE_CHECKING:
@@ -142,35 +141,13 @@ async def test_the_queued_change_of_a_cancelled_task_is_not_listed(reviewer: Rev
     assert "Nothing waits for review" in await reviewer.review()
 
 
-async def test_a_task_of_an_earlier_version_keeps_its_diff(reviewer: Reviewer) -> None:
-    """Its page shows `metadata.change`, and it does not return to review."""
-    held = await begin_task(reviewer.client, "Add is_slug", change=sample_change(), merged="b" * 40)
-    await reviewer.client.call("task.complete", **held, result={"commit": "b" * 40, "branch": LANDED})
-
-    assert "Return whether slugify" in await reviewer.review("/diff?id=t-1")
-    assert "Nothing waits for review" in await reviewer.review()
-
-
 async def test_malformed_metadata_breaks_no_page(reviewer: Reviewer) -> None:
-    """A task is shown without a change that has an unexpected form."""
-    changes: list[object] = [
-        "text",
-        [],
-        None,
-        {"files": [1]},
-        {"check": {"state": "green"}},
-        {"diff": 5},
-        {"fileCount": -1},
-    ]
-    for number, change in enumerate(changes):
-        await reviewer.client.call("task.fail", **await begin_task(reviewer.client, f"Task {number}", change=change))
-    held = await begin_task(reviewer.client, "Odd", worktree=[1], merged={}, change={"added": 10**30, "fileCount": 1})
+    """A task is shown although its worktree and its error have an unexpected form."""
+    held = await begin_task(reviewer.client, "Odd", worktree=[1])
     await reviewer.client.call("task.fail", **held, error=[{}])
 
-    ids = CARD.findall(await reviewer.review())
-    assert len(ids) == len(changes) + 1
-    for each in ids:
-        await reviewer.change(each)
+    assert CARD.findall(await reviewer.review()) == ["t-1"]
+    await reviewer.change("t-1")
 
 
 async def test_a_diff_is_shown_only_for_the_digest_that_was_requested(reviewer: Reviewer) -> None:
@@ -215,7 +192,7 @@ async def test_the_work_of_a_session_is_shown_for_a_day() -> None:
 
 
 async def test_the_commit_message_is_verbatim(reviewer: Reviewer) -> None:
-    """A record of an earlier version has only a summary, which does not pass for the message."""
+    """A record that has only a summary does not show it as the message."""
     await add_landed(reviewer.client, "Add it", sample_change(summary="Done.", message="Add it\n\nDone."))
     await add_landed(reviewer.client, "Fix it", sample_change(summary="Fixed."))
 

@@ -38,11 +38,11 @@ async def digests(graph: CommitGraph, *ids: str) -> list[str]:
 
 async def test_message(graph: CommitGraph) -> None:
     """A message returns its identity and summary, and an agent's text cannot name another change."""
-    message = write_message(default_message("word " * 30, f"One.\n\nTask-\aMark: {'f' * 12}.9"), "t-1", ID, 2)
+    message = write_message(default_message("word " * 30, f"One.\n\nTa\ask: t-9 ({'f' * 12}.9)"), "t-1", ID, 2)
     (commit,) = await read_commits(graph.git, [graph.commit(graph.root, {}, message)])
     assert (commit.task_id, commit.change_id, commit.revision) == ("t-1", ID, 2)
     assert len(commit.subject) <= 72
-    assert read_summary(commit.message, "word " * 30) == f"One.\n\nTask-Mark - {'f' * 12}.9"
+    assert read_summary(commit.message, "word " * 30) == f"One.\n\nTask - t-9 ({'f' * 12}.9)"
     assert read_summary("Subject\n\nA person's text.", "Subject") == "A person's text."
     assert await read_merged_revisions(graph.git, commit.id) == {ID: 2}
 
@@ -56,7 +56,7 @@ async def test_message(graph: CommitGraph) -> None:
         MESSAGE + "9" * 5000,
         MESSAGE.replace("t-1", "../x"),
         MESSAGE.replace(".2", ".0"),
-        "x\n\nTask: t-1\nTask-Created: never\nTask-Mark: ab",
+        "x\n\nTask: t-1",
     ],
 )
 async def test_commit_without_task(graph: CommitGraph, message: str) -> None:

@@ -1,87 +1,87 @@
-"""Landing branches of the old format become a series, without loss."""
+"""A landing branch of an earlier development version is refused, and left as it is."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.integration.work.merge_queue.commit_graph import CommitGraph, code
+from tests.integration.repositories import git
 
-from claudebench.work.change import change_id_of
-from claudebench.work.merge_queue.merged import find_merged
+from claudebench.work.merge_queue.refs import SEEN_REF
+from claudebench.work.model import LANDED
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from tests.integration.work.backlog import Backlog
 
-CREATED = "2026-12-26T02:00:00.000Z"
+pytestmark = pytest.mark.asyncio(loop_scope="session")
 
-
-@pytest.fixture
-def graph(tmp_path: Path) -> CommitGraph:
-    return CommitGraph(tmp_path)
+OLD_MESSAGE = "Do it\n\nTask: t-9\nTask-Created: 2026-12-26T02:00:00.000Z\nTask-Mark: 0badcafe"
+REFUSAL = f"{LANDED} has commits of an earlier development version"
 
 
-def mark(parent: str) -> str:
-    return f"{parent[:12]}0badcafe"
+def land_by_hand(backlog: Backlog, message: str) -> None:
+    git(backlog.shop, "switch", "--force-create", LANDED)
+    (backlog.shop / "old").write_text("old\n")
+    git(backlog.shop, "add", "old")
+    git(backlog.shop, "commit", "--message", message)
+    git(backlog.shop, "switch", "main")
 
 
-def ending(parent: str) -> str:
-    return f"Task-Check: passed make test\nTask-Mark: {mark(parent)}\n"
+async def test_work_changes_no_ref(backlog: Backlog) -> None:
+    """No task starts, although the target has moved. Work continues once the user has merged the branch."""
+    land_by_hand(backlog, OLD_MESSAGE)
+    git(backlog.shop, "commit", "--allow-empty", "--message", "Move the target")
+    refs = git(backlog.shop, "for-each-ref")
+    await backlog.add("touch new")
+
+    assert await backlog.work()
+
+    assert sum(REFUSAL in str(event) for event in backlog.events) == 1
+    assert git(backlog.shop, "for-each-ref") == refs
+    assert (await backlog.client.call("task.get", id="t-1"))["attempts"] == 0
+
+    git(backlog.shop, "merge", "--no-edit", LANDED)
+    assert await backlog.work() == 0
+    assert git(backlog.shop, "ls-tree", "--name-only", LANDED).split() == ["list", "new", "old"]
 
 
-def land(graph: CommitGraph, parent: str, task_id: str, files: dict[str, str]) -> str:
-    return graph.commit(parent, files, f"Do it\n\nDone.\n\nTask: {task_id}\nTask-Created: {CREATED}\n{ending(parent)}")
+async def test_the_remote_is_not_changed(backlog: Backlog) -> None:
+    """The error names the ref that would bring the branch back after a rename."""
+    land_by_hand(backlog, OLD_MESSAGE)
+    git(backlog.shop, "commit", "--allow-empty", "--message", "Move the target")
+    host = backlog.add_remote()
+    refs = git(host, "for-each-ref")
+    await backlog.add("touch new")
+
+    assert await backlog.work()
+
+    assert any(REFUSAL in str(event) and SEEN_REF in str(event) for event in backlog.events)
+    assert git(host, "for-each-ref") == refs
+    assert git(backlog.shop, "rev-parse", LANDED) == git(host, "rev-parse", LANDED)
+
+    for repository in (host, backlog.shop):
+        git(repository, "branch", "--move", LANDED, "old-work")
+    git(backlog.shop, "update-ref", "-d", SEEN_REF)
+    assert await backlog.work() == 0
 
 
-def revert_first(graph: CommitGraph, parent: str) -> str:
-    trailers = f"Task-Rejected: t-1\nTask-Created: {CREATED}\nTask-Reverts: {mark(graph.root)}\n{ending(parent)}"
-    return graph.commit(parent, code(), f'Revert "Do it"\n\nNo.\n\n{trailers}')
+async def test_review_changes_no_ref(backlog: Backlog) -> None:
+    """Each command fails with the same error."""
+    await backlog.work()  # saves the project
+    land_by_hand(backlog, OLD_MESSAGE)
+    git(backlog.shop, "commit", "--allow-empty", "--message", "Move the target")
+    refs = git(backlog.shop, "for-each-ref")
+
+    for words in ([], ["merge", "--yes"], ["drop", "t-9", "--yes"], ["reject", "t-9", "No."]):
+        result = await backlog.review(*words)
+
+        assert (bool(result.code), result.err.count(REFUSAL)) == (True, 1), words
+        assert git(backlog.shop, "for-each-ref") == refs
 
 
-def merge_target(graph: CommitGraph, tip: str, target: str, files: dict[str, str], *settled: str) -> str:
-    trailers = "".join(f"Task-Settled: {commit_id}\n" for commit_id in settled) + ending(target)
-    return graph.commit(target, files, f"Merge branch 'claudebench/landed'\n\n{trailers}", merges=tip)
+async def test_an_agent_cannot_cause_the_refusal(backlog: Backlog) -> None:
+    """A commit with our trailer is read, whatever other trailers it has."""
+    land_by_hand(backlog, f"Do it\n\nTask-Mark: 0badcafe\nTask: t-9 ({'f' * 12}.1)")
+    await backlog.add("touch new")
 
-
-async def test_reverted_pair(graph: CommitGraph) -> None:
-    """A rejected commit and its revert vanish, and the task's next commit is revision 1 of its change."""
-    rejected = land(graph, graph.root, "t-1", code(l3="bad"))
-    tip = land(graph, revert_first(graph, rejected), "t-1", code(l3="good"))
-    (commit,), is_linear = await graph.series(tip)
-    assert (commit.id, commit.task_id, commit.change_id, commit.revision) == (
-        tip,
-        "t-1",
-        change_id_of("t-1", CREATED),
-        1,
-    )
-    assert not is_linear
-
-
-async def test_settled(graph: CommitGraph) -> None:
-    """Settled commits vanish and the others keep their order, also after the target is amended."""
-    first = land(graph, graph.root, "t-1", {"a": "a"})
-    second = land(graph, first, "t-2", {"b": "b"})
-    squash = graph.commit(graph.root, {"a": "a"})
-    third = land(graph, merge_target(graph, second, squash, {"b": "b"}, first), "t-3", {"c": "c"})
-    assert await graph.series_ids(third, squash) == [second, third]
-    assert await graph.series_ids(third, graph.commit(graph.root, {"a": "a"}, "amended")) == [second, third]
-
-
-async def test_revert_of_merged_work(graph: CommitGraph) -> None:
-    """A revert stays as a commit without a task if the target has the work, as an ancestor or as a copy."""
-    work = land(graph, graph.root, "t-1", code(l3="bad"))
-    squash = graph.commit(graph.root, code(l3="bad"))
-    for parent, target in [(work, work), (work, squash), (merge_target(graph, work, squash, {}, work), squash)]:
-        revert = revert_first(graph, parent)
-        again = land(graph, revert, "t-1", code(l3="bad"))
-        commits, _ = await graph.series(again, target)
-        assert [(commit.id, commit.task_id) for commit in commits] == [(revert, ""), (again, "t-1")]
-        assert await find_merged(graph.git, commits, target) == (set(), set())
-
-
-async def test_mark_in_squash(graph: CommitGraph) -> None:
-    """A commit is merged if the target names its mark, whatever became of its lines."""
-    work = land(graph, graph.root, "t-1", {"a": "a"})
-    target = graph.commit(graph.root, {"b": "b"}, f"Squashed\n\n    Task-Mark: {mark(graph.root)}\n")
-    commits, _ = await graph.series(work, target)
-    assert await find_merged(graph.git, commits, target) == ({work}, set())
+    assert await backlog.work() == 0

@@ -18,10 +18,11 @@ from claudebench.base.machine.project import Project
 from claudebench.client.worker.job import FailTask
 from claudebench.errors import SettingsError
 from claudebench.testing import eventually
+from claudebench.work.git.command import GitError
 from claudebench.work.model import LANDED, RoundPhase, RoundState
 from claudebench.work.worktrees.check import SetupFailed
 from claudebench.work.worktrees.checkout import open_checkout
-from claudebench.work.worktrees.directory import WorktreeDirectory
+from claudebench.work.worktrees.directory import RECORD_FORMAT, WorktreeDirectory
 from claudebench.work.worktrees.worktrees import Worktrees
 
 if TYPE_CHECKING:
@@ -95,28 +96,43 @@ async def test_a_worktree_without_work_is_removed(shop: Path) -> None:
 
 
 async def test_a_stored_record_keeps_its_keys(shop: Path) -> None:
-    """A worktree that an earlier version has left continues where it was, also with a path that is not UTF-8."""
+    """A worktree continues where it was, also with a path that is not UTF-8."""
     worktrees = await open_worktrees(shop)
     async with check_out(worktrees) as worktree:
         act(worktree, "touch new")
     (file,) = (path for path in records(shop) if path.suffix == ".json")
     record = json.loads(file.read_text())
     assert {"own", "made", "memory"} <= record.keys()
-    old_record = {key: record[key] for key in record.keys() - {"format", "head", "restored", "stale_manifests"}}
     feedback: Any = {"files": ["\udcff"]}
+    record["memory"] |= {"phase": RoundPhase.REPAIR, "feedback": feedback}
+    file.write_text(json.dumps(record))
 
-    for memory, state in (
-        ({"summary": "", "feedback": feedback, "is_landing": True}, RoundState(RoundPhase.SUBMIT, feedback=feedback)),
-        ({"summary": None, "feedback": feedback}, RoundState(RoundPhase.REPAIR, feedback=feedback)),
-        ({"agent": "codex"}, RoundState(agent="codex")),
-    ):
-        file.write_text(json.dumps({**old_record, "memory": memory}))
-        async with check_out(worktrees) as worktree:
-            assert (worktree.state, await changes(worktree)) == (state, ["A new"])
-            worktree.state.summary = "In the new format, a summary implies no phase."
-            worktree.save_state()
-        async with check_out(worktrees) as worktree:
-            assert worktree.state.phase == state.phase
+    async with check_out(worktrees) as worktree:
+        assert worktree.state == RoundState(RoundPhase.REPAIR, feedback=feedback)
+        assert await changes(worktree) == ["A new"]
+
+
+@pytest.mark.parametrize("version", [{}, {"format": RECORD_FORMAT + 1}], ids=["older", "newer"])
+async def test_a_record_of_another_format_is_refused(shop: Path, version: dict[str, int]) -> None:
+    """The record and the work stay as they are. Without the record, the task gets another worktree."""
+    worktrees = await open_worktrees(shop)
+    async with check_out(worktrees) as first:
+        act(first, "touch new")
+    (file,) = (path for path in records(shop) if path.suffix == ".json")
+    record = json.loads(file.read_text())
+    del record["format"]
+    file.write_text(json.dumps(record | version))
+
+    with pytest.raises(GitError, match="another version of ClaudeBench"):
+        async with check_out(worktrees):
+            pass
+    assert worktrees.list_untrimmed() == []
+    assert json.loads(file.read_text()) == record | version
+
+    file.unlink()
+    async with check_out(worktrees) as second:
+        assert second.path != first.path
+    assert (first.path / "new").exists()
 
 
 async def test_the_state_outlasts_an_empty_worktree(shop: Path) -> None:

@@ -10,16 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from alembic import command
 from alembic.autogenerate import compare_metadata
-from alembic.config import Config
 from alembic.migration import MigrationContext
 from sqlalchemy import Connection, func, select, text
 
 from claudebench.core.record import database
 from claudebench.core.record.bulk_insert import BulkStatement
 from claudebench.core.record.database import Database, DatabaseAddress, create_database_file
-from claudebench.core.record.schema import MIGRATIONS_DIR, VERSION_TABLE, migrate, newest_revision, upgrade
+from claudebench.core.record.schema import VERSION_TABLE, migrate, newest_revision, upgrade
 from claudebench.core.record.tables import METADATA, POSITION
 from claudebench.errors import IncompatibleStore, SettingsError, Unavailable
 from claudebench.testing import eventually
@@ -103,32 +101,13 @@ async def test_migrations_match_the_declared_tables(
     await empty.close()
 
 
-@pytest.mark.parametrize(("revision", "advice"), [("9999", "pip install --upgrade"), ("0005", "start with an empty")])
+@pytest.mark.parametrize(("revision", "advice"), [("9999", "pip install --upgrade"), ("0008", "start with an empty")])
 async def test_a_record_of_another_version(database: Database, revision: str, advice: str) -> None:
     """A record that is too new or too old is rejected with what to do."""
     await database.write(lambda c: c.execute(text(f"UPDATE {VERSION_TABLE} SET version_num = '{revision}'")))
     database.is_migrated = False
     with pytest.raises(IncompatibleStore, match=advice):
         await database.prepare()
-
-
-async def test_the_oldest_revision_keeps_its_rows(address: DatabaseAddress) -> None:
-    """Audit rows of the revision 0006 get an empty member, machine and address, and tasks keep their history."""
-
-    def create_oldest(connection: Connection) -> None:
-        config = Config(attributes={"connection": connection, "version_table": VERSION_TABLE})
-        config.set_main_option("script_location", str(MIGRATIONS_DIR))
-        command.upgrade(config, "0006")
-        connection.execute(text("INSERT INTO audit VALUES ('w', 1, '', '', '', '', '', '', '', '', 'k', 'm')"))
-        connection.execute(text("INSERT INTO events VALUES ('w', 5, 0, 'task.created', 't-7', '', 5, '{}', '', false)"))
-
-    database = Database(address)
-    await database.write(create_oldest)
-    await database.prepare()
-    query = text("SELECT mac, member, machine, address, n, type FROM audit, task_history")
-    row = await database.read(lambda connection: tuple(connection.execute(query).one()))
-    await database.close()
-    assert row == ("m", "", "", "", 7, "task.created")
 
 
 async def test_a_failed_transaction_is_rolled_back(database: Database) -> None:

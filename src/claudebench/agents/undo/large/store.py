@@ -33,8 +33,8 @@ _SCHEMA = (
     "CREATE TABLE IF NOT EXISTS large_aliases (identity BLOB PRIMARY KEY, id BLOB)",
     f"CREATE INDEX IF NOT EXISTS large_files ON files (content) WHERE {IS_LARGE}",
 )
-_USES = f"""SELECT content, path FROM (SELECT content, CAST(directory || '/' || name AS BLOB) AS path FROM files
-    UNION ALL SELECT old_content, path FROM changes UNION ALL SELECT new_content, path FROM changes) WHERE {IS_LARGE}"""
+_USES = f"""SELECT content FROM (SELECT content FROM files
+    UNION ALL SELECT old_content FROM changes UNION ALL SELECT new_content FROM changes) WHERE {IS_LARGE}"""
 
 
 class LargeStore:
@@ -46,7 +46,6 @@ class LargeStore:
         os.makedirs(self._folder, exist_ok=True)
         for statement in _SCHEMA:
             journal.run(statement)
-        self._migrate_links(os.fsencode(f"{journal.folder}/links"))
         self._remove_leftovers()
         journal.commit()
 
@@ -120,7 +119,7 @@ class LargeStore:
 
     def list_used(self) -> set[bytes]:
         """Return the ids that a file or a change refers to."""
-        return {content for content, _ in self._journal.run(_USES)}
+        return {content for (content,) in self._journal.run(_USES)}
 
     def keep_only(self, used: set[bytes]) -> None:
         """Delete all other contents and their aliases."""
@@ -153,39 +152,6 @@ class LargeStore:
             if entry.path not in known_paths:
                 os.unlink(entry.path)
 
-    def _migrate_links(self, folder: bytes) -> None:
-        """Take over the folder in which earlier versions kept a hard link to every large file, named by its inode."""
-        if not os.path.isdir(folder):
-            return
-        paths_by_inode = {content.split()[0]: path for content, path in self._journal.run(_USES)}
-        for inode in os.listdir(folder):
-            link = os.path.join(folder, inode)
-            if inode in paths_by_inode:
-                with suppress(OSError):  # an unreadable file is released without a copy
-                    self._migrate_link(link, paths_by_inode[inode])
-            with suppress(FileNotFoundError):
-                os.unlink(link)
-        os.rmdir(folder)
-
-    def _migrate_link(self, link: bytes, path: bytes) -> None:
-        status = os.lstat(link)
-        content = _format_status(status)
-        self._add_alias(link, content)
-        # If the file was written to just before its deletion, the link has that later version.
-        query = f"UPDATE changes SET old_content = ? WHERE new_mode = 0 AND substr(old_content, 1, {HASH_BYTES}) = ?"
-        self._journal.run(query, (content, content[:HASH_BYTES]))
-        self._register(content, checksum=None)
-        self._journal.commit()  # before the file moves, or a crash would turn it into a leftover
-
-        # Any other file still exists. If it is in a checkout, it is copied later like every unsaved file.
-        if status.st_nlink == 1 or _IMMUTABLE.search(path):
-            os.rename(link, self._path_of(content))
-
-
-def _format_status(status: os.stat_result) -> bytes:
-    # The padding makes the id longer than a hash. Without the ctime, it survives a rename or a change of mode.
-    return b"%20d %d %d" % (status.st_ino, status.st_size, status.st_mtime_ns)
-
 
 def _read_identity(source: int) -> bytes:
     status = os.fstat(source)
@@ -195,4 +161,5 @@ def _read_identity(source: int) -> bytes:
     for sample in range(SAMPLES):
         offset = last_offset * sample // (SAMPLES - 1)
         checksum = zlib.crc32(os.pread(source, SAMPLE_BYTES, offset), checksum)
-    return b"%b %08x" % (_format_status(status), checksum)
+    # The padding makes the id longer than a hash. Without the ctime, it survives a rename or a change of mode.
+    return b"%20d %d %d %08x" % (status.st_ino, status.st_size, status.st_mtime_ns, checksum)

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 ExportFormat = Literal["jsonl", "csv"]
 FORMAT = 1
 COLUMNS = ("workspace", *AuditRow.__struct_fields__)
-CALLER_COLUMNS = frozenset({"member", "machine", "address"})  # older exports do not have them
 CSV_FIELD_MAX = 1_048_576
 ROWS_PER_REPORT = 1_000
 
@@ -123,7 +122,7 @@ def _read_csv(file: TextIO) -> tuple[ExportHeader, Iterator[AuditRow]]:
     def rows() -> Iterator[AuditRow]:
         """Yield the audit rows of the CSV file, and raise at one that is malformed or from another workspace."""
         for number, line in enumerate(csv.DictReader(file), 2):
-            has_columns = {*line, *CALLER_COLUMNS} == set(COLUMNS)
+            has_columns = set(line) == set(COLUMNS)
             is_truncated = None in line.values()
             if not has_columns or is_truncated or not line["seq"].isdigit():
                 raise _invalid_line(file, number, "it does not have the columns of an export")

@@ -168,7 +168,7 @@ def _screen(events: Iterable[LogEntry]) -> Iterator[tuple[LogEntry, bool]]:
 def compute_mac(secret: bytes, workspace: str, previous_mac: str, row: AuditRow, seq: int | None = None) -> str:
     """Return the mac that a row must have after `previous_mac`; `seq` replaces the number of the row."""
     row_seq, *fields, _mac, member, machine, address = msgspec.structs.astuple(row)
-    if member or machine or address:  # other rows are signed as they were before these columns existed
+    if member or machine or address:  # a row without a caller is signed without these columns
         fields += member, machine, address
     return _compute_mac(secret, workspace, previous_mac, row_seq if seq is None else seq, fields)
 

@@ -74,8 +74,9 @@ def interdiff(old_files: Sequence[PatchFile], new_files: Sequence[PatchFile]) ->
 
 
 def _has_same_base(old: PatchFile, new: PatchFile) -> bool:
-    # A patch that only renames has no blob id, and fits any base. Diffs of earlier versions have abbreviated ids.
-    return new.old_blob.startswith(old.old_blob) or old.old_blob.startswith(new.old_blob)
+    if not old.old_blob or not new.old_blob:  # a patch that only renames has no blob id, and fits any base
+        return True
+    return old.old_blob == new.old_blob
 
 
 def _describe_missing(old: PatchFile, *, is_cut: bool) -> PatchFile:

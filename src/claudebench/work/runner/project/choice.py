@@ -227,7 +227,7 @@ class ProjectChooser:
         saved = self._saved
         if not saved or saved.directory != self._directory or self._options.check == ASK:
             return None
-        if not saved.check and not saved.verified:  # earlier versions saved this whenever they found no tests
+        if not saved.check and not saved.verified:  # a table that only lacks the key is no choice to have no check
             return None
         return ProjectCommands.of(saved)
 

@@ -96,7 +96,7 @@ async def test_a_guess_names_the_linters_that_it_lacks(user: ScriptedUser) -> No
 
 
 async def test_having_no_check_must_be_chosen(user: ScriptedUser, backlog: Backlog) -> None:
-    """An empty check that an earlier version saved is no such choice."""
+    """A table that only lacks a check is no such choice."""
     remember(backlog.shop, Project(target="main"))
     with pytest.raises(SettingsError, match="--check ''"):
         await user.start()

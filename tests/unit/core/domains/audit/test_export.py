@@ -74,11 +74,3 @@ def test_invalid_export_is_rejected(tmp_path: Path, text: str, message: str) -> 
 
     with pytest.raises(SettingsError, match=message):
         kinds(path)
-
-
-def test_an_export_without_the_columns_of_callers(tmp_path: Path) -> None:
-    """A CSV file from before rows had a member, a machine and an address is still valid."""
-    path = write_export(tmp_path / "a", "csv", build_chain(4), None)
-    path.write_text("".join(f"{line.rsplit(',', 3)[0]}\n" for line in path.read_text().splitlines()))
-
-    assert kinds(path) == []

@@ -69,7 +69,7 @@ def test_a_secret_is_masked_anywhere_in_a_batch() -> None:
 
 
 def test_rows_without_a_caller_keep_their_signature() -> None:
-    """A chain from before rows had a member, a machine and an address is still valid."""
+    """A row without a member, a machine and an address is signed without these columns."""
     *_, former, of_member = build_chain(5)
 
     assert former.mac == "5da195a0f459e50feb2093d86b4b758e6b3ceabbbf6743cacf408492b8c48aad"

@@ -112,7 +112,7 @@ async def read_revision(
     if not entry.record.id:
         return entry.item.change
     if not entry.record.digest and revision == entry.revision:
-        revision = 0  # earlier versions did not store details by revision
+        revision = 0  # without a digest, the details may not be stored under the revision
     try:
         record: ChangeRecord = await page.read(
             "change.get", entry.workspace, id=entry.record.id, revision=revision, diff=diff

@@ -2,24 +2,16 @@
 --
 -- flags  allow-oom
 -- uses  presence sweep task persons changes change_records outcomes series event pull_requests pull_rounds
--- KEYS  task
 -- ARGV  given_ms actor meta series_name term packed_outcomes packed_passed
 -- The last two arguments are MessagePack: a list of `PackedOutcome`, and a text or nil.
 -- Returns {position, ids of the changes that the caller may not write}.
 
--- Returns whether an older version has landed a task's change, which it kept in the metadata.
-local function has_legacy_change(t)
-  local metadata = redis.call('HGET', k_task(t.n), 'metadata')
-  return metadata and cmsgpack.unpack(metadata).change ~= nil
-end
-
 local function may_record(c)
   if not refuse_change(c) then return true end
   if c.number then return c.series == series_name end
-  -- Without these conditions, an invented eviction could reopen any task of a colleague.
+  -- Without this condition, an invented eviction could reopen any task of a colleague.
   local t = load_task(c.n)
-  local was_holder = t.owner ~= '' and member_of(t.owner) == calling_member()
-  return was_holder or (is_shared(series_name) and has_legacy_change(t))
+  return t.owner ~= '' and member_of(t.owner) == calling_member()
 end
 
 local function record_outcome(c, outcome)

@@ -68,7 +68,6 @@ local function save_change(c, details)
     local impostor = load_change(c.id)
     if impostor then delete_change(impostor) end
     c.number = redis.call('HINCRBY', k_changemeta, 'seq', 1)
-    if c.n then index_dependencies(load_task(c.n)) end -- an older version may have created the task
   end
   if details then replace_details(c, details) end
   update_digest(c)

@@ -21,7 +21,7 @@ end
 
 local function unfinished_dependents(t)
   local dependents = {}
-  -- Tasks that an older version has created are only in the two sets.
+  -- The list of dependents keeps only the newest ones, so a waiting task may be only in the two sets.
   for _, number in ipairs(redis.call('ZUNION', 3, k_dependents(t.n), k_waits(t.n), k_stuck(t.n))) do
     local dependent = load_task(number)
     if dependent and not finished(dependent) then dependents[#dependents + 1] = dependent end

@@ -1,17 +1,16 @@
 """Create all tables. This is the oldest revision; those before it were never released."""
 
 from alembic import op
-from sqlalchemy import BigInteger, Boolean, Column, Integer, Text
+from sqlalchemy import BigInteger, Boolean, Column, Integer, Text, text
 
-revision = "0006"
+revision = "0009"
 down_revision = None
 
 
 def upgrade() -> None:
     _create_log_tables()
     _create_tasks()
-    _create_task_history()
-    _create_instances_and_decisions()
+    _create_instances()
 
 
 def _create_log_tables() -> None:
@@ -29,6 +28,9 @@ def _create_log_tables() -> None:
         Column("lost", Boolean, nullable=False),
         sqlite_with_rowid=False,
     )
+    is_task_event = text("substr(type, 1, 5) = 'task.'")
+    columns = ["workspace", "subject", "ms", "seq"]
+    op.create_index("events_by_task", "events", columns, sqlite_where=is_task_event, postgresql_where=is_task_event)
     op.create_table(
         "position",
         Column("workspace", Text, primary_key=True),
@@ -50,6 +52,9 @@ def _create_log_tables() -> None:
         Column("detail", Text, nullable=False, comment="JSON, masked and bounded"),
         Column("key", Text, nullable=False, comment="the id of the key under mac"),
         Column("mac", Text, nullable=False),
+        Column("member", Text, nullable=False, server_default=""),
+        Column("machine", Text, nullable=False, server_default=""),
+        Column("address", Text, nullable=False, server_default=""),
         sqlite_with_rowid=False,
     )
     op.create_table(
@@ -94,30 +99,12 @@ def _create_tasks() -> None:
         Column("labels", Text),
         Column("description", Text),
         Column("arguments", Text),
+        Column("agent", Text),
         sqlite_with_rowid=False,
     )
 
 
-def _create_task_history() -> None:
-    op.create_table(
-        "task_history",
-        Column("workspace", Text, primary_key=True),
-        Column("n", BigInteger, primary_key=True),
-        Column("ms", BigInteger, primary_key=True),
-        Column("seq", BigInteger, primary_key=True),
-        Column("type", Text, nullable=False),
-        Column("status", Text, nullable=False),
-        Column("assigned_to", Text, nullable=False),
-        Column("epoch", BigInteger, nullable=False),
-        Column("attempts", Integer, nullable=False),
-        Column("actor", Text, nullable=False),
-        Column("at_ms", BigInteger, nullable=False),
-        Column("reason", Text, nullable=False),
-        sqlite_with_rowid=False,
-    )
-
-
-def _create_instances_and_decisions() -> None:
+def _create_instances() -> None:
     op.create_table(
         "instances",
         Column("workspace", Text, primary_key=True),
@@ -128,21 +115,5 @@ def _create_instances_and_decisions() -> None:
         Column("changed_ms", BigInteger, nullable=False),
         Column("ms", BigInteger, nullable=False),
         Column("seq", BigInteger, nullable=False),
-        sqlite_with_rowid=False,
-    )
-    op.create_table(
-        "hook_decisions",
-        Column("workspace", Text, primary_key=True),
-        Column("ms", BigInteger, primary_key=True),
-        Column("seq", BigInteger, primary_key=True),
-        Column("tool", Text, nullable=False),
-        Column("decision", Text, nullable=False),
-        Column("rule_id", Text),
-        Column("severity", Text),
-        Column("reason", Text),
-        Column("agent", Text),
-        Column("session_id", Text),
-        Column("instance_id", Text, nullable=False),
-        Column("at_ms", BigInteger, nullable=False),
         sqlite_with_rowid=False,
     )
