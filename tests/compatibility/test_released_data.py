@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 pytestmark = [
     pytest.mark.valkey,
-    pytest.mark.parametrize("version", sorted(each.stem for each in SAMPLES.glob("[0-9]*.json"))),
+    pytest.mark.parametrize("version", sorted(each.stem for each in SAMPLES.glob("*.json"))),
 ]
 MOVING = {"ageMs", "behindMs", "expiresInMs", "leaseMs", "nextRun", "head", "nextAfter", "hasMore", "uses"}
 """Fields that change with the time, or with the events of a start."""

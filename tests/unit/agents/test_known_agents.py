@@ -62,7 +62,7 @@ def test_the_table_imports_nothing() -> None:
 
 def test_every_package_is_in_the_table() -> None:
     """Each adapter belongs to a row of the table."""
-    found = {path.parent.name for path in (ROOT / "src/claudebench/agents").glob("*/adapter.py")}
+    found = {path.parent.name for path in (ROOT / "src/claudebench/agents/adapters").glob("*/adapter.py")}
 
     assert found == {agent.package.rpartition(".")[2] for agent in KNOWN_AGENTS.values()}
 
