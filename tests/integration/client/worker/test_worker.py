@@ -81,7 +81,7 @@ async def test_a_function_returns_its_result_to_the_caller(worker: Worker) -> No
 
 async def test_a_busy_worker_counts_its_quick_tasks(worker: Worker, caplog: pytest.LogCaptureFixture) -> None:
     """Each completed task has a line in the log or is counted in a summary, and a failed one always has a line."""
-    caplog.set_level("INFO", "claudebench.client.worker")
+    caplog.set_level("INFO", "claudebench.worker")
 
     @worker.task()
     async def check(_job: Job, number: int) -> None:

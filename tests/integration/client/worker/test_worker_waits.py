@@ -209,7 +209,7 @@ async def test_a_long_wait_is_logged(
 ) -> None:
     """A function that waits for its own result does not hang in silence."""
     monkeypatch.setattr(task_loop, "LOG_WAIT_AFTER_S", 0)
-    caplog.set_level("INFO", "claudebench.client.worker")
+    caplog.set_level("INFO", "claudebench.worker")
 
     @worker.task()
     async def circle(job: Job) -> None:

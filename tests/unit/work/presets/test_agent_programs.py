@@ -203,7 +203,7 @@ RETRY = {"type": "system", "subtype": "api_retry", "error": "rate_limit"}
         ("claude", [RETRY | {"retry_delay_ms": 500}], 0, None),
         ("claude", [{"type": "assistant", "error": "billing_error", "message": {"content": []}}], 1, 0),
         ("gemini", [{"type": "result", "status": "error"}], 1, None),
-        ("opencode", [{"type": "claudebench.base.retry", "waitMs": 2000}], 0, None),
+        ("opencode", [{"type": "claudebench.retry", "waitMs": 2000}], 0, None),
         ("opencode", [{"type": "error", "error": {"name": "APIError", "data": {"statusCode": 429}}}], 1, 0),
         ("opencode", [{"type": "error", "error": {"status": 429, "message": "no"}}], 1, 0),
         ("opencode", [{"type": "error", "error": {"status": 401, "message": "no"}}], 1, None),

@@ -69,7 +69,7 @@ async function runHookProgram(body, waitS, { signal }, cwd) {
 
 // OpenCode prints nothing while it waits to repeat a request. A worker reads this line, and can stop it.
 function reportRetry(sessionID, waitMs) {
-  if (VARIABLES.CLAUDEBENCH_TASK) console.error(JSON.stringify({ type: "claudebench.base.retry", sessionID, waitMs }))
+  if (VARIABLES.CLAUDEBENCH_TASK) console.error(JSON.stringify({ type: "claudebench.retry", sessionID, waitMs }))
 }
 
 // Returns the state and the handlers that both OpenCode versions use for the sessions in one directory.

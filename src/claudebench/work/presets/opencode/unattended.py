@@ -50,7 +50,7 @@ class OpenCodePreset(Preset):
                 yield OutputText("message", ending.answer)
             case {"type": "tool_use"}:
                 yield describe_call(event["part"]["tool"], event["part"]["state"]["input"])
-            case {"type": "claudebench.base.retry"}:
+            case {"type": "claudebench.retry"}:
                 yield record_retry(ending, event["waitMs"] / 1000)
             case {"type": "error"}:
                 error = event["error"].get("data", event["error"])  # version 1, version 2
