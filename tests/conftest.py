@@ -17,7 +17,7 @@ import pytest_asyncio
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from tests.scripts.private_store import private_store
-from tests.support import leftovers, stores, tiers, time_limit
+from tests.support import leftovers, stores, temporary_folders, tiers, time_limit
 from tests.support.fork_launcher import ForkLauncher
 from tests.support.numbers import restart_numbers
 from tests.support.postgres import Postgres, postgres
@@ -40,6 +40,7 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     parser.addoption("--store", choices=stores.ENGINES, help="run all tests on this engine")
     parser.addoption("--counts", choices=("totals", "functions", "write"), help="print or record those of test_counts")
     pluginmanager.register(stores)
+    pluginmanager.register(temporary_folders)
     pluginmanager.register(tiers)
 
 
