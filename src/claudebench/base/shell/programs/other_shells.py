@@ -29,7 +29,7 @@ _PROGRAMS: dict[Language, tuple[str, ...]] = {
     "applescript": ("osascript", "-e"),
 }
 # Git Bash needs `//c`. cmd needs no blank between switches or before the code, as in `/q/cdir`.
-_CMD_CODE_SWITCH = re.compile(r"(/+\w(:\w+)?)*/+[ckr]", re.IGNORECASE)
+_CMD_CODE_SWITCH = re.compile(r"(^|\s)(/+\w(:\w+)?)*/+[ckr]", re.IGNORECASE)
 # PowerShell accepts many spellings of `-Command` and `-EncodedCommand`, so these list the options that take no code.
 _POWERSHELL_SWITCH = re.compile(
     r"(--?|/)(nop|noprofile|nologo|noni|noninteractive|noexit|l|login|sta|mta|f|file|v|version|h|help|\?)",
@@ -47,22 +47,16 @@ def visit_other_shell(visitor: Visitor, code: str, language: Language) -> None:
 
 
 def powershell(visitor: Visitor, command: CommandBuilder) -> None:
-    """Mark the line as uncertain if PowerShell gets code from it, rather than the name of an existing script."""
+    """Mark the line as uncertain, unless PowerShell gets only known options and an existing script with plain words."""
     texts = [word.text for word in command.words[1:]]
-    start = _skip_powershell_options(texts)
-    options = texts[:start]
-    operands = texts[start:]
-    if not operands:
-        _check_input(visitor, command)
-        return
-    # Without `-File`, Windows PowerShell joins its operands and runs them as code.
-    has_file_option = any(option.lstrip("-/").lower() in ("f", "file") for option in options)
-    joins_operands = command.name.lower().startswith("powershell") and not has_file_option
-    has_code = joins_operands and not all(map(_PLAIN_WORD.fullmatch, operands))
-    if _POWERSHELL_SCRIPT.fullmatch(operands[0]) and not has_code:
-        follow_written_script(visitor, operands[0], command)
-    else:
+    operands = texts[_skip_powershell_options(texts) :]
+    # Windows PowerShell can join all its arguments and run them as code.
+    has_plain_words = all(map(_PLAIN_WORD.fullmatch, texts))
+    names_code = bool(operands) and not _POWERSHELL_SCRIPT.fullmatch(operands[0])
+    if names_code or not has_plain_words or _has_input(visitor, command):
         visitor.state.mark_uncertain(UNANALYSED_CODE)
+    elif operands:
+        follow_written_script(visitor, operands[0].replace("\\", "/"), command)
 
 
 def _skip_powershell_options(texts: list[str]) -> int:
@@ -81,21 +75,15 @@ def _skip_powershell_options(texts: list[str]) -> int:
 def cmd(visitor: Visitor, command: CommandBuilder) -> None:
     """Mark the line as uncertain if cmd gets code from it: after `/c`, as input, or in a file that the line wrote."""
     texts = [word.text for word in command.words[1:]]
-    if any(map(_CMD_CODE_SWITCH.match, texts)):
+    if any(map(_CMD_CODE_SWITCH.search, texts)) or _has_input(visitor, command):
         visitor.state.mark_uncertain(UNANALYSED_CODE)
-        return
-    _check_input(visitor, command)
-    if texts:
+    elif texts:
         follow_written_script(visitor, texts[-1], command)
 
 
-def _check_input(visitor: Visitor, command: CommandBuilder) -> None:
-    """Mark the line as uncertain if a shell may get code from standard input, or from arguments that `xargs` adds."""
-    stdin = visitor.stdin_of(command)
-    if stdin.file and not command.open_ended:
-        follow_written_script(visitor, stdin.file, command)
-    elif command.open_ended or stdin != Stdin():
-        visitor.state.mark_uncertain(UNANALYSED_CODE)
+def _has_input(visitor: Visitor, command: CommandBuilder) -> bool:
+    """Return whether a shell may get code from standard input, or from arguments that `xargs` adds."""
+    return command.open_ended or visitor.stdin_of(command) != Stdin()
 
 
 def osascript(visitor: Visitor, command: CommandBuilder) -> None:
