@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from claudebench.errors import SettingsError
 from claudebench.work.git.command import Git, GitError, environment
+from claudebench.work.git.links import passes_committed_link
 
 GIT_VERSION_MIN = (2, 38)  # for `merge-tree --write-tree`
 INCLUDE_FILE = ".worktreeinclude"
@@ -55,6 +56,10 @@ class Checkout(NamedTuple):
         if BYTECODE.search(name):
             return True
         return any(cache not in self.committed_caches for cache in CACHES.findall(name))
+
+    def is_redirected(self, path: Path) -> bool:
+        """Return whether a path leads through a committed link. The repository then chooses which file it names."""
+        return passes_committed_link(path, (self.top, self.main))
 
     async def included_files(self) -> list[str]:
         """Return the ignored files that `.worktreeinclude` names."""

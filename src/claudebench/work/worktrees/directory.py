@@ -473,10 +473,13 @@ class WorktreeDirectory:
             copy = self.path / name
             if self.is_behind_link(name) or name in task_files or os.path.isdir(copy):  # noqa: PTH112
                 continue
+            follows_link = source.is_symlink() and source.is_file() and not self.checkout.is_cache(name)
+            if follows_link and self.checkout.is_redirected(source):
+                follows_link = False
             with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 erase(copy)
-                shutil.copy2(source, copy, follow_symlinks=source.is_file() and not self.checkout.is_cache(name))
+                shutil.copy2(source, copy, follow_symlinks=follows_link)
                 copied.append(name)
         relocate([self.path / name for name in copied], self.checkout.top, self.path)
         if self.sandbox:  # its programs decide where a relative link leads

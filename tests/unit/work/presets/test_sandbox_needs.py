@@ -45,7 +45,8 @@ def read_inside(agent: str, home: Path, **variables: str) -> dict[str, str]:
         needs = import_module(f"{KNOWN_AGENTS[agent].preset_package}.sandbox").find_needs(home, [agent])
         with provide_access(needs, home / "scratch", home / "conversations") as access:
             texts = dict(access.variables)
-            for source, target, _ in access.mounts:
+            for path, target, _ in access.mounts:
+                source = path.resolve()
                 for file in (source, *source.rglob("*")):
                     if file.is_file() and not file.is_symlink():
                         texts[os.path.relpath(target / file.relative_to(source), home)] = file.read_text()

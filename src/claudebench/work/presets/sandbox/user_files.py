@@ -38,7 +38,7 @@ def mount_user_files(needs: SandboxNeeds) -> list[Mount]:
     for mount in islice(candidates, PATHS_MAX):  # the list grows during the loop
         readable = [*map(Path, ALWAYS_READABLE), *(other.target for other in mounts)]
         is_readable = any(map(mount.target.is_relative_to, readable))
-        is_too_wide = any(folder.is_relative_to(mount.source) for folder in private_folders)
+        is_too_wide = any(folder.is_relative_to(os.path.realpath(mount.source)) for folder in private_folders)
         is_ordinary = os.access(mount.source, os.R_OK) and (mount.source.is_file() or mount.source.is_dir())
         if is_ordinary and not is_readable and not is_too_wide:
             mounts.append(mount)
@@ -47,19 +47,20 @@ def mount_user_files(needs: SandboxNeeds) -> list[Mount]:
 
 
 def _mount_in_place(path: Path) -> Mount:
-    return Mount(Path(os.path.realpath(path)), path)
+    return Mount(path, path)
 
 
 def _mount_instructions(files: Iterable[Path]) -> list[Mount]:
     """Return mounts for files of instructions, and for all files that they import with `@path`, directly or not."""
     mounts = [_mount_in_place(file) for file in files]
     for mount in islice(mounts, PATHS_MAX):  # the list grows during the loop
-        for name in _IMPORT.findall(_CODE.sub("", read_text(mount.source))):
+        file = Path(os.path.realpath(mount.source))
+        for name in _IMPORT.findall(_CODE.sub("", read_text(file))):
             target = _join(mount.target.parent, name)
             # If the importing file is a link, the imported one can lie next to either end of it.
-            source = next(filter(os.path.isfile, (_join(mount.source.parent, name), target)), None)
+            source = next(filter(os.path.isfile, (_join(file.parent, name), target)), None)
             if source and all(other.target != target for other in mounts):
-                mounts.append(Mount(source.resolve(), target))
+                mounts.append(Mount(source, target))
     return mounts
 
 
@@ -86,7 +87,7 @@ def _mount_link_targets(mount: Mount) -> Iterator[Mount]:
         entries = (Path(folder, name) for name in (*subfolders, *files))
         for link in filter(Path.is_symlink, entries):
             folder_inside = mount.target / link.parent.relative_to(mount.source)
-            yield Mount(Path(os.path.realpath(link)), _join(folder_inside, str(link.readlink())))
+            yield Mount(link, _join(folder_inside, str(link.readlink())))
 
 
 def _join(folder: Path, name: str) -> Path:

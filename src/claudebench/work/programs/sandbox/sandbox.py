@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from claudebench.base.machine.files import read_small
 from claudebench.base.machine.membership import URL_FILE, find_membership
 from claudebench.errors import SettingsError
+from claudebench.work.git.links import passes_committed_link
 from claudebench.work.programs.sandbox.bubblewrap import SandboxNotStarted
 from claudebench.work.programs.sandbox.caches import SANDBOXES, SandboxCaches, mount_downloads
 from claudebench.work.programs.sandbox.file_tree import SandboxFileTree
@@ -118,11 +119,14 @@ class Sandbox:
 
     @asynccontextmanager
     async def mounted(self, mounts: Sequence[Mount]) -> AsyncIterator[list[str]]:
-        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards."""
+        """Yield the options of bubblewrap for the mounts of one run, and sanitise the worktree afterwards.
+
+        A mount whose source leads through a committed link is left out. Callers must therefore not resolve a source.
+        """
 
         def build() -> list[str]:
             tree = SandboxFileTree(self._list_hidden(), self.worktree.parent.resolve())
-            tree.add(mounts)
+            tree.add(mount for mount in mounts if not passes_committed_link(mount.source, self.checkouts))
             return tree.prepare()
 
         options = await asyncio.to_thread(build)

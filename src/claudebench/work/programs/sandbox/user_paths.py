@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from claudebench.base.machine.data_dir import default_data_dir
 from claudebench.base.machine.project import projects_file
 from claudebench.errors import SettingsError
+from claudebench.work.git.links import passes_committed_link
 from claudebench.work.programs.sandbox.file_tree import list_entries
 from claudebench.work.programs.sandbox.policy import Mount
 
@@ -51,6 +52,8 @@ def _find_problem(mount: Mount, checkout: Path) -> str:
         return "is a relative path; begin it with / or ~/"
     if not os.path.exists(mount.source):  # noqa: PTH110 - pathlib raises for some paths
         return "does not exist; create it, or remove it from the list"
+    if passes_committed_link(mount.source, [checkout]):
+        return "leads through a link that the repository controls; name the link's target instead"
     path = mount.source.resolve()
     private = list_private_folders(checkout)
     if str(path) in REPLACED_FOLDERS or path in {checkout, *private}:

@@ -44,6 +44,7 @@ class CommitHook(NamedTuple):
         programs: if the hook is not installed, the programs of which it needs one.
         scripts: the hook's own files or directories, relative to the checkout.
         definition: the text of its script or configuration, if that can limit it to some branches.
+        is_redirected: whether a committed link leads to `scripts`, which can then be any files of the checkout.
     """
 
     name: str
@@ -52,6 +53,7 @@ class CommitHook(NamedTuple):
     programs: tuple[str, ...] = ()
     scripts: tuple[str, ...] = ()
     definition: str = ""
+    is_redirected: bool = False
 
     @property
     def title(self) -> str:
@@ -60,16 +62,17 @@ class CommitHook(NamedTuple):
 
 
 def find_hooks(checkout: Checkout, hooks_path: str) -> list[CommitHook]:
-    """Return the hooks in the order in which they run. `hooks_path` is git's `core.hooksPath`. No process starts."""
+    """Return the hooks in the order in which they run. `hooks_path` is git's `core.hooksPath`."""
     if hooks_path == os.devnull:
         return []
     directory = checkout.top / os.path.expanduser(hooks_path or checkout.common_dir / "hooks")  # noqa: PTH111
     # A directory outside the repository has the user's hooks for all projects, so the project's hooks also run.
     is_global = bool(hooks_path) and not path_in_checkout(checkout, directory)
-    hooks = []
+    hooks: list[CommitHook | None] = []
     for name in (PRE_COMMIT, COMMIT_MSG):
         installed = _find_installed(checkout, directory, name)
-        hooks.append(installed)
+        if installed:
+            hooks.append(installed._replace(is_redirected=checkout.is_redirected(directory / name)))
         if is_global or not installed:
             hooks.append(_find_configured(checkout.top, name))
     return [hook for hook in hooks if hook and not _is_switched_off(hook)]

@@ -19,7 +19,6 @@ import msgspec
 from claudebench.base.machine.files import erase, read_small
 from claudebench.work.git.command import format_setting
 from claudebench.work.programs.sandbox.git_view import COPIED_FILES, STORAGE
-from claudebench.work.programs.sandbox.installations import follow_links
 from claudebench.work.programs.sandbox.policy import Mount
 from claudebench.work.worktrees.hooks.checkpoint import find_hook_git_dir
 from claudebench.work.worktrees.hooks.discovery import COMMIT_MSG, MANAGER_FILES, path_in_checkout
@@ -102,12 +101,8 @@ class PrivateRepository:
             return []
         folder = files.checkout.common_dir / "hooks"
         links = [path for path in (folder, *folder.glob("*")) if path.is_symlink()]
-        targets = [link.parent.resolve() / link.readlink() for link in links]
-        # A path through the checkout can pass a committed link, so the repository would choose what is mounted.
-        checkouts = (files.checkout.top, files.checkout.main)
-        scripts = [target.resolve() for target in targets if follow_links(target, checkouts)]
-        if follow_links(Path(hook.source), checkouts):
-            scripts.append(Path(hook.source))
+        linked = [Path(os.path.realpath(link)) for link in links if not files.checkout.is_redirected(link)]
+        scripts = [path for path in (*linked, Path(hook.source)) if not path_in_checkout(files.checkout, path)]
         return [*files.sandbox.mount_scripts(scripts), Mount(self._git_dir, files.path / ".git", is_writable=True)]
 
     def _read(self, name: str) -> str:
@@ -161,10 +156,7 @@ class PrivateRepository:
         return "\n".join(format_setting(key, value) for key, value in settings.items())
 
     def _copy_hooks(self, source: Path, copy: Path) -> None:
-        """Copy a hook's file or directory. A link stays a link, so that a sandbox can hide its target.
-
-        A link into the checkout becomes a link into the worktree.
-        """
+        """Copy a file or directory of `.git/hooks`. A link into the checkout becomes a link into the worktree."""
         if source.is_symlink():
             name = path_in_checkout(self.files.checkout, source)
             copy.symlink_to(self.files.path / name if name else os.path.realpath(source))
@@ -177,16 +169,17 @@ class PrivateRepository:
 
     def _copy_missing_scripts(self, hook: CommitHook) -> None:
         """Copy the hook's files that only the user's checkout has, such as `.husky/_` or `lefthook-local.yml`."""
-        top = self.files.checkout.top
+        checkout = self.files.checkout
+        top = checkout.top
         sources = [file for file in top.iterdir() if MANAGER_FILES.search(file.name)]
-        for script in hook.scripts:
-            sources += [top / script, *(top / script).rglob("*")]
+        if not hook.is_redirected:
+            for script in hook.scripts:
+                sources += [top / script, *(top / script).rglob("*")]
         for source in filter(Path.is_file, sources):
-            if source.parent.resolve() != source.parent:  # behind a link, which can lead to any folder of the user
-                continue
             name = str(source.relative_to(top))
             copy = self.files.path / name
-            if not os.path.lexists(copy) and not self.files.is_behind_link(name):
+            is_missing = not os.path.lexists(copy) and not self.files.is_behind_link(name)
+            if is_missing and not checkout.is_redirected(source):
                 with suppress(FileExistsError, NotADirectoryError):  # the commit has a file in place of the directory
                     copy.parent.mkdir(parents=True, exist_ok=True)
-                    self._copy_hooks(source, copy)
+                    shutil.copy(source, copy)

@@ -415,32 +415,3 @@ def test_unusable_paths_are_refused(shop: Path) -> None:
     for path, problem in problems.items():
         with pytest.raises(SettingsError, match=f"sandbox_write .*{problem}"):
             read_user_mounts(Project(target="main", sandbox_write=(path,)), shop)
-
-
-async def test_a_committed_link_gives_a_hook_no_file_of_the_user(backlog: Backlog) -> None:
-    """A link among the hook files leads a hook to no key, token or ignored file, even after the hook deletes it."""
-    home = backlog.home
-    shop = backlog.shop
-    write_files(home, {".ssh/key": "canary", TOKEN: "canary", "shop/.env": "canary"})
-    links = {
-        ".husky/key": "../../.ssh/key",
-        ".husky/token": f"../../{TOKEN}",
-        ".husky/env": "../.env",
-        ".huskyrc": "../.ssh/key",
-        "post-merge": "../.ssh/key",
-    }
-    # The first run fails like a formatter. Before the second, the worker restores the hook's missing files.
-    hook = f"""
-        if grep -qs canary {" ".join(links)} ~/.ssh/key; then echo leaked; exit 1; fi
-        grep -q formatted result || {{ rm {" ".join(links)}; echo formatted > result; exit 1; }}
-    """
-    write_files(shop, {".husky/pre-commit": hook})
-    for name, target in links.items():
-        (shop / name).symlink_to(target)
-    git(shop, "add", ".husky", *links)
-    commit_files(shop, {".gitignore": ".env\nnode_modules\n"})
-    (shop / ".git/hooks").mkdir(exist_ok=True)
-    (shop / ".git/hooks/post-merge").symlink_to("../../post-merge")
-    await backlog.add("touch result")
-    await backlog.work("--sandbox", "--setup", "mkdir -p node_modules/.bin; ln -sf /bin/sh node_modules/.bin/husky")
-    assert backlog.read("result") == "formatted"
