@@ -5,8 +5,7 @@ import sys
 
 from benchmarks.queues.apps.task import STORE_URL, WORKERS, produce_async, work_async
 
-from claudebench import Worker
-from claudebench.client.worker.job import Job
+from claudebench import Job, Worker
 
 worker = Worker("benchmark", concurrency=WORKERS, url=STORE_URL)
 
